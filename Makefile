@@ -164,7 +164,7 @@ test-shop: ## Follow docs/start/shop.md under load, with PostgreSQL, nginx and e
 test-analytics: ## Run the Spark, HDFS and Dask examples beside a web service under load; requires root
 	@tests/analytics/run.sh $(STAGES)
 
-test-arrays: ## Run an array of 10,000 tasks through kills of the leading master and scheduler
+test-arrays: ## Run arrays of 10,000 tasks and of 100,000 indexes in chunks through kills of leaders and agents
 	@scripts/setup.sh test
 	@ARRAY_COUNT=10000 scripts/test.sh jobs::arrays::
 

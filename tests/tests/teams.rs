@@ -1,5 +1,6 @@
 //! Two teams on one cluster with real processes: what each can do, see and break.
 
+mod chunks;
 mod components;
 mod disks;
 mod grpc;

@@ -18,6 +18,15 @@ function ArrayFields({ draft: whole }: { draft: Draft }) {
         <Amount draft={draft} at={['array', 'parallelism']} label="Tasks at a time" whole />
         <Amount draft={draft} at={['array', 'maxFailures']} label="Failures allowed" whole />
       </div>
+      <Choice
+        draft={draft}
+        at={['array', 'chunk']}
+        label="Indexes in each task"
+        of={[
+          ['off', 'One'],
+          ['auto', 'Several, while they take less than a second'],
+        ]}
+      />
     </Part>
   );
 }

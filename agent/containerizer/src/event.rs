@@ -3,6 +3,7 @@
 use crate::{messages, spec::ContainerSpec};
 use serde::{Deserialize, Serialize};
 use tepui_model::{probes::ProbeStatus, wire};
+use tepui_workload::chunk::ChunkReport;
 
 /// How the main process of a container exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -102,6 +103,9 @@ pub struct Termination {
     /// Measured only for containers that set [`ContainerSpec::last_output`].
     #[serde(default)]
     pub usage: TotalUsage,
+    /// The last index of a chunk. It is read from the chunk's file whenever the end is found.
+    #[serde(skip)]
+    pub chunk: Option<ChunkReport>,
 }
 
 impl Termination {
@@ -224,6 +228,13 @@ pub enum ContainerEvent {
         /// Cause of the failure, for the log and the status message.
         message: String,
     },
+    /// An index runs long, and is the last of its chunk. After recovery this is repeated.
+    LastIndex {
+        /// ID of the container.
+        container_id: String,
+        /// The index and its age.
+        report: ChunkReport,
+    },
     /// The result of the task's `check` changed.
     Check {
         /// ID of the container.
@@ -252,6 +263,7 @@ impl ContainerEvent {
             | ContainerEvent::Exited { container_id, .. }
             | ContainerEvent::Health { container_id, .. }
             | ContainerEvent::Check { container_id, .. }
+            | ContainerEvent::LastIndex { container_id, .. }
             | ContainerEvent::Probe { container_id, .. } => container_id,
         }
     }

@@ -65,6 +65,7 @@ mod async_fd;
 mod blocking_io;
 pub mod cgroups;
 pub mod checks;
+pub mod chunk;
 mod cluster_dns;
 mod config;
 mod config_files;

@@ -14,6 +14,7 @@
 //! from the oldest existing file and writes the record itself, marked with a third field. Later
 //! readers continue from that record.
 
+use crate::chunk;
 use std::{
     fs::File,
     io::{self, Read, Write},
@@ -88,7 +89,7 @@ struct PositionRecord {
 impl StreamFiles {
     /// Opens the log files of a stream, or returns `None` if there are none. Blocks on disk I/O.
     pub fn open(sandbox: &Path, name: &str) -> Option<StreamFiles> {
-        StreamFiles::open_in(&SafeDir::open(sandbox).ok()?, name)
+        StreamFiles::open_in(&chunk::open_results_dir(sandbox).ok()?, name)
     }
 
     /// Like [`StreamFiles::open`], for a sandbox that is already open.
@@ -248,7 +249,7 @@ impl PositionRecord {
 
 /// Reads `<name>.times`. Returns `None` if it is missing or not UTF-8.
 fn read_time_index(sandbox: &Path, name: &str) -> Option<String> {
-    let sandbox = SafeDir::open(sandbox).ok()?;
+    let sandbox = chunk::open_results_dir(sandbox).ok()?;
     let file = sandbox.open_no_follow(Path::new(&format!("{name}.times")))?;
     let mut text = Vec::new();
     file.take(MAX_TIME_INDEX_BYTES as u64)

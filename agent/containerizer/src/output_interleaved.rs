@@ -11,12 +11,14 @@
 //! Output copied from the Docker engine's log after the relay was disconnected has no switch
 //! points.
 
-use crate::output::{OutputStream, StreamFiles};
+use crate::{
+    chunk,
+    output::{OutputStream, StreamFiles},
+};
 use std::{
     io::{self, Read},
     path::Path,
 };
-use tepui_safe_fs::SafeDir;
 
 /// Maximum number of bytes read from `output.order`. The writer keeps less, but the task can
 /// enlarge the file.
@@ -232,7 +234,7 @@ pub(crate) fn tail(sandbox: &Path, length: usize) -> io::Result<Vec<u8>> {
 /// Reads the switch points from `output.order`, skipping malformed and out-of-order lines.
 fn read_switch_points(sandbox: &Path) -> Vec<OutputCursor> {
     let read = || {
-        let sandbox = SafeDir::open(sandbox).ok()?;
+        let sandbox = chunk::open_results_dir(sandbox).ok()?;
         let file = sandbox.open_no_follow(Path::new("output.order"))?;
         let mut text = Vec::new();
         file.take(MAX_ORDER_FILE_BYTES)

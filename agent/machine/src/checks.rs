@@ -186,7 +186,7 @@ impl Machine {
 
     /// Returns the task's progress if its check results should still be reported. As in Mesos,
     /// reporting stops once the task is terminal or being killed.
-    fn reportable_progress(&self, key: &TaskKey) -> Option<link::TaskProgress> {
+    pub(crate) fn reportable_progress(&self, key: &TaskKey) -> Option<link::TaskProgress> {
         let task = self.state.tasks.get(key)?;
         (!task.is_terminal() && !task.progress.kill_ordered).then(|| task.progress.clone())
     }

@@ -165,9 +165,20 @@ impl Machine {
                 kill,
                 message,
             } => self.handle_health_check_result(&key, healthy, kill, message),
+            ContainerEvent::Labeled(labels) => self.report_labels(&key, labels),
             ContainerEvent::Check(status) => self.handle_check_result(&key, &status),
             ContainerEvent::Probe { status, kill } => self.handle_probe_result(&key, *status, kill),
         }
+    }
+
+    fn report_labels(&mut self, key: &TaskKey, mut labels: Vec<wire::Label>) {
+        if self.reportable_progress(key).is_none() {
+            return;
+        }
+        labels.extend(self.running_labels.remove(key).into_iter().flatten());
+        self.remember_labels(key, labels);
+        let running = self.executor_status(key, TaskState::TaskRunning);
+        self.enqueue_status_update(key, running);
     }
 
     fn handle_container_started(

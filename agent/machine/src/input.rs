@@ -128,6 +128,8 @@ pub enum ContainerEvent {
         /// The failure message.
         message: String,
     },
+    /// Further labels for each TASK_RUNNING update, of which the framework must learn now.
+    Labeled(Vec<wire::Label>),
     /// The result of the task's check has changed.
     Check(wire::CheckStatusInfo),
     /// A probe result. After an agent restart, it may repeat one that was already reported.

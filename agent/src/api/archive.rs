@@ -58,6 +58,7 @@ pub(crate) async fn follow_recovered(app: &ApiContext) {
                 framework: described.framework_id,
                 task: task.unwrap_or(described.executor_id),
                 owner,
+                is_earlier_index: false,
                 sandbox: described.sandbox,
             });
         }

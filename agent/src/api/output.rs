@@ -3,7 +3,7 @@
 //!
 //! | parameter | meaning |
 //! |---|---|
-//! | `framework`, `executor` | the executor to read from; a command task's executor ID is its task ID |
+//! | `framework`, `executor` | the executor to read from; a command task's executor ID is its task ID, to which `.INDEX` is added for an earlier index of a chunk |
 //! | `container` | the run; the latest by default |
 //! | `task` | instead of `container`: a task of the latest run of a task group |
 //! | `stream` | `stdout` or `stderr`; use `streams` for both in the order of writing, see [`output_interleaved`] |
@@ -28,7 +28,11 @@ use bytes::Bytes;
 use futures_util::stream;
 use http::{HeaderValue, StatusCode, header};
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
-use tepui_containerizer::output::{OutputStream, StreamFiles};
+use tepui_containerizer::{
+    chunk::index_folder,
+    output::{OutputStream, StreamFiles},
+    results::ResultRecord,
+};
 use tepui_service::{
     http::{
         body::HttpRejection,
@@ -42,6 +46,7 @@ use tepui_service::{
         csrf,
     },
 };
+use tepui_workload::chunk::split_index_id;
 use tokio::time::Instant;
 
 /// Maximum output per response: large enough for throughput, small enough to buffer in memory.
@@ -53,10 +58,26 @@ const POLL_INTERVAL_RANGE: [Duration; 2] = [Duration::from_millis(1), Duration::
 /// Interval at which a connected reader's registration is renewed and a heartbeat is sent.
 const READER_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// One run of an executor.
+/// One run of an executor, or an index before the last of a chunk.
 pub(super) struct ExecutorRun {
+    pub(super) executor: String,
     pub(super) container_id: String,
+    /// For such an index, its folder.
     pub(super) sandbox: PathBuf,
+    /// Set for such an index.
+    pub(super) index_record: Option<ResultRecord>,
+}
+
+impl ExecutorRun {
+    pub(super) fn has_ended(&self, app: &ApiContext) -> bool {
+        self.index_record.is_some() || app.has_ended(&self.container_id)
+    }
+
+    /// Returns what is recorded of a job's task. Blocks on disk I/O.
+    pub(super) fn record(&self) -> Option<ResultRecord> {
+        let of_index = self.index_record.clone();
+        of_index.or_else(|| ResultRecord::read(&self.sandbox))
+    }
 }
 
 /// Responds with the next chunk of output.
@@ -113,7 +134,7 @@ pub(super) async fn long_poll(
     let mut poll_interval = POLL_INTERVAL_RANGE[0];
     loop {
         // Check before reading, so that no output can follow a response that is marked as ended.
-        let ended = app.has_ended(&run.container_id);
+        let ended = run.has_ended(app);
         let output = run_blocking(read_output.clone())
             .await
             .map_err(read_error)?;
@@ -230,7 +251,14 @@ pub(super) async fn find_run(
         );
         Box::new(respond::text(StatusCode::NOT_FOUND, text))
     };
-    let runs = format!("/frameworks/{framework}/executors/{executor}/runs");
+    let runs_of = |executor: &str| format!("/frameworks/{framework}/executors/{executor}/runs");
+    let is_known = |executor| {
+        app.files
+            .real_path(&format!("{}/latest", runs_of(executor)))
+            .is_some()
+    };
+    let in_chunk = split_index_id(&executor).filter(|_| !is_known(&executor));
+    let runs = runs_of(in_chunk.map_or(&executor, |(chunk, _)| chunk));
     let container_id = routing::query_param(query, "container");
     let latest = match routing::query_param(query, "task") {
         Some(task) if container_id.is_none() => format!("latest/tasks/{task}"),
@@ -251,13 +279,25 @@ pub(super) async fn find_run(
         None => latest,
     };
     let container_id = sandbox.file_name().and_then(|it| it.to_str());
-    match container_id.map(str::to_owned) {
-        Some(container_id) if sandbox.is_dir() => Ok(ExecutorRun {
-            container_id,
-            sandbox,
-        }),
-        _ => Err(not_found()),
-    }
+    let container_id = container_id
+        .filter(|_| sandbox.is_dir())
+        .ok_or_else(not_found)?
+        .to_owned();
+    let (sandbox, index_record) = match in_chunk {
+        Some((_, index)) => {
+            let record = ResultRecord::read(&sandbox);
+            let record = record.filter(|record| record.earlier_indexes().contains(&index));
+            let record = record.ok_or_else(not_found)?.of_earlier_index(index);
+            (index_folder(&sandbox, index), Some(record))
+        }
+        None => (sandbox, None),
+    };
+    Ok(ExecutorRun {
+        executor,
+        container_id,
+        sandbox,
+        index_record,
+    })
 }
 
 /// Returns whether a name is safe to use as one path component or as one word in a state file.

@@ -9,7 +9,7 @@
 //! | `parent`, `name` | pack this entry of the sandbox instead of the results |
 
 use super::{
-    authorization::{owner_of, recorded_owner},
+    authorization::owner_of,
     context::ApiContext,
     output::{ExecutorRun, bad_request, find_run},
 };
@@ -22,7 +22,10 @@ use std::{
     path::{Component, Path, PathBuf},
     sync::Arc,
 };
-use tepui_containerizer::results::{ResultRecord, SandboxFiles, TarChunks};
+use tepui_containerizer::{
+    chunk::index_folder,
+    results::{ResultRecord, SandboxFiles, TarChunks},
+};
 use tepui_service::{
     auth::acls::Action,
     http::{
@@ -35,13 +38,17 @@ use tepui_service::{
     security::access::{Authenticator as _, ClientIdentity},
     tunnel::percent_encode,
 };
-use tepui_workload::results::{OWNERS_HEADER, OutputPatterns, TaskResults};
+use tepui_workload::{
+    chunk::index_id,
+    results::{OWNERS_HEADER, OutputPatterns, TaskResults},
+};
 
 /// A task's ID has at least this much of its job's name, however it was shortened.
 const JOB_NAME_CHARS_IN_ID: usize = 50;
 
 /// A sandbox, and what is known of its task.
 struct FoundTask {
+    executor: String,
     sandbox: PathBuf,
     record: Option<ResultRecord>,
     ended: bool,
@@ -49,10 +56,11 @@ struct FoundTask {
 
 impl FoundTask {
     fn of_run(app: &ApiContext, run: &ExecutorRun) -> FoundTask {
-        let ended = app.has_ended(&run.container_id);
+        let ended = run.has_ended(app);
         let pending = || app.containerizer.pending_result(&run.container_id);
         FoundTask {
-            record: ResultRecord::read(&run.sandbox).or_else(pending),
+            executor: run.executor.clone(),
+            record: run.record().or_else(pending),
             sandbox: run.sandbox.clone(),
             ended,
         }
@@ -66,7 +74,7 @@ impl FoundTask {
     fn describe(&self, patterns: &mut PatternCache) -> TaskResults {
         let files = self.files(patterns).map(|files| files.describe());
         TaskResults {
-            executor: ids_of(&self.sandbox).unwrap_or_default().1.to_owned(),
+            executor: self.executor.clone(),
             index: self.record.as_ref().and_then(|record| record.task.index),
             ended: self.ended,
             succeeded: self.record.as_ref().is_some_and(|record| record.succeeded),
@@ -144,16 +152,40 @@ impl RunSelection {
             let (task, owner) = (&record.task, owner_of(&rules, &record));
             let is_selected = task.job == self.job
                 && self.run_times.contains(&task.run_time)
-                && self.index.is_none_or(|index| task.index == Some(index))
                 && rules.is_authorized(principal, Action::AccessSandboxes, Some(&owner));
-            is_selected.then_some(FoundTask {
-                sandbox,
-                record: Some(record),
-                ended: true,
-            })
+            is_selected.then(|| self.ended_indexes(executor, &sandbox, record))
         };
         let sandboxes = app.collector.sandboxes().into_iter();
-        sandboxes.filter_map(select).collect()
+        sandboxes.filter_map(select).flatten().collect()
+    }
+
+    /// Returns the selected indexes that have ended in a task. Only a chunk has more than one.
+    fn ended_indexes(
+        &self,
+        executor: &str,
+        sandbox: &Path,
+        record: ResultRecord,
+    ) -> Vec<FoundTask> {
+        let is_wanted = |index: Option<u32>| self.index.is_none() || self.index == index;
+        let earlier = record
+            .earlier_indexes()
+            .filter(|index| is_wanted(Some(*index)));
+        let earlier = earlier.map(|index| FoundTask {
+            executor: index_id(executor, index),
+            sandbox: index_folder(sandbox, index),
+            record: Some(record.of_earlier_index(index)),
+            ended: true,
+        });
+        let mut tasks: Vec<FoundTask> = earlier.collect();
+        if !record.is_running && is_wanted(record.task.index) {
+            tasks.push(FoundTask {
+                executor: executor.to_owned(),
+                sandbox: sandbox.to_owned(),
+                record: Some(record),
+                ended: true,
+            });
+        }
+        tasks
     }
 }
 
@@ -246,8 +278,8 @@ fn stream_response(
 
 /// Adds [`OWNERS_HEADER`] if the run is a job's task that has ended.
 pub(super) fn name_owner(app: &ApiContext, run: &ExecutorRun, headers: &mut HeaderMap) {
-    if let Some(owner) = recorded_owner(app, &run.sandbox) {
-        name_owners([owner], headers);
+    if let Some(record) = run.record() {
+        name_owners([owner_of(&app.rules(), &record)], headers);
     }
 }
 

@@ -89,8 +89,7 @@ pub(super) async fn handle_runs(
 ) -> Result<Response, HttpRejection> {
     let query = request.parts.uri.query();
     let latest = output::find_run(&app, &request.client, query).await?;
-    let dir = latest.sandbox.parent().map(Path::to_owned);
-    let all_runs = run_blocking(move || dir.map_or_else(Vec::new, |it| list_runs(&it))).await;
+    let all_runs = run_blocking(move || list_runs(latest)).await;
     let mut runs = Vec::new();
     for (run, description) in all_runs {
         // Authorize each run: an executor ID may have been reused by another user.
@@ -106,25 +105,20 @@ pub(super) async fn handle_runs(
     Ok(ResponseOptions::from_request(&request.parts).json(body.to_string()))
 }
 
-/// Lists the runs in `dir` with their JSON descriptions, newest first.
-fn list_runs(dir: &Path) -> Vec<(ExecutorRun, Value)> {
-    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    let mut runs: Vec<_> = entries
-        .filter(|it| it.file_type().is_ok_and(|it| it.is_dir()))
-        .filter_map(|it| {
-            let metadata = it.metadata().ok()?;
+/// Lists the runs of the executor whose `latest` run is given with their JSON descriptions, newest first.
+fn list_runs(latest: ExecutorRun) -> Vec<(ExecutorRun, Value)> {
+    let runs = match latest.sandbox.parent() {
+        Some(dir) if latest.index_record.is_none() => runs_in(dir, &latest.executor),
+        _ => vec![latest],
+    };
+    let mut runs: Vec<_> = runs
+        .into_iter()
+        .filter_map(|run| {
+            let metadata = std::fs::metadata(&run.sandbox).ok()?;
             // Not every file system records creation times.
             let start_time = metadata.created().or_else(|_| metadata.modified()).ok()?;
             let start_time = start_time.duration_since(UNIX_EPOCH).ok()?.as_secs_f64();
-            let container_id = it.file_name().into_string().ok()?;
-            let sandbox = it.path();
-            Some((
-                start_time,
-                ExecutorRun {
-                    container_id,
-                    sandbox,
-                },
-            ))
+            Some((start_time, run))
         })
         .collect();
     runs.sort_by(|(a, _), (b, _)| b.total_cmp(a));
@@ -139,4 +133,18 @@ fn list_runs(dir: &Path) -> Vec<(ExecutorRun, Value)> {
         (run, description)
     });
     described.collect()
+}
+
+fn runs_in(dir: &Path, executor: &str) -> Vec<ExecutorRun> {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    let sandboxes = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    let runs = sandboxes.filter_map(|sandbox| {
+        Some(ExecutorRun {
+            executor: executor.to_owned(),
+            container_id: sandbox.file_name().into_string().ok()?,
+            sandbox: sandbox.path(),
+            index_record: None,
+        })
+    });
+    runs.collect()
 }

@@ -34,6 +34,7 @@ use tepui_containerizer::{
     Limitation, docker::parameters, sandbox, sandbox_paths::SandboxView, users,
 };
 use tepui_service::auth::teams::team_of_unix_user;
+use tepui_workload::chunk::ChunkReport;
 use tokio::sync::mpsc;
 
 /// A command was refused because it fills its volume again after each eviction.
@@ -452,6 +453,9 @@ impl ContainerManager {
                 continue;
             }
             let id = event.container_id().to_owned();
+            if matches!(event, containerizer::ContainerEvent::LastIndex { .. }) {
+                self.uploads.follow_earlier_indexes(&id);
+            }
             if is_terminal_event(&event) {
                 self.lock_tracked().killed.remove(&id);
                 let inflow = self.context.executors.v0_inflows.lock().get(&id).cloned();
@@ -645,23 +649,27 @@ fn convert_termination(termination: containerizer::Termination) -> ContainerEven
         }),
         message: termination.message,
         last_output: termination.last_output,
-        labels: usage_labels(termination.usage),
+        labels: final_labels(termination.usage, termination.chunk),
     })
 }
 
-fn usage_labels(usage: containerizer::TotalUsage) -> Option<wire::Labels> {
+fn final_labels(
+    usage: containerizer::TotalUsage,
+    chunk: Option<ChunkReport>,
+) -> Option<wire::Labels> {
     let values = [
         ("tepui.peak_memory_bytes", usage.peak_memory_bytes),
         ("tepui.cpu_millis", usage.cpu_millis),
         ("tepui.gpu_millis", usage.gpu_millis),
         ("tepui.peak_gpu_memory_bytes", usage.peak_gpu_memory_bytes),
     ];
-    let labels = Vec::from_iter(values.into_iter().filter_map(|(key, value)| {
+    let mut labels = Vec::from_iter(values.into_iter().filter_map(|(key, value)| {
         Some(wire::Label {
             value: Some(value?.to_string()),
             key: key.to_owned(),
         })
     }));
+    labels.extend(chunk.into_iter().flat_map(ChunkReport::to_labels));
     (!labels.is_empty()).then_some(wire::Labels { labels })
 }
 
@@ -687,6 +695,7 @@ fn convert_event(event: containerizer::ContainerEvent) -> ContainerEvent {
             kill,
             message,
         },
+        From::LastIndex { report, .. } => ContainerEvent::Labeled(report.to_labels().into()),
         From::Check { status, .. } => ContainerEvent::Check(status),
         From::Probe { status, kill, .. } => ContainerEvent::Probe { status, kill },
     }

@@ -4,14 +4,17 @@
 //! - [`owner`]: the service or job that a task belongs to;
 //! - [`demand`] and [`request`]: waiting work and its priority, as a framework states it;
 //! - [`constraint`], [`room`] and [`runtimes`]: where that work fits;
+//! - [`placement`]: where it fits best;
 //! - [`offers`]: what the master adds to offers;
 //! - [`image_digest`]: which image a task runs;
 //! - [`results`]: the files that a job's task leaves behind;
+//! - [`chunk`]: a task that runs several indexes of an array;
 //! - [`services`] and [`jobs`]: the records that a scheduler keeps, and that masters read;
 //! - [`alert`]: how both describe a problem.
 
 pub mod alert;
 pub mod backup_policy;
+pub mod chunk;
 pub mod constraint;
 pub mod demand;
 pub mod encoded;
@@ -22,6 +25,7 @@ pub mod jobs;
 pub mod networks;
 pub mod offers;
 pub mod owner;
+pub mod placement;
 pub mod request;
 pub mod results;
 pub mod room;

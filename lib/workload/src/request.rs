@@ -5,6 +5,7 @@
 
 use crate::{
     demand::{DEMAND_LABEL, WorkloadDemand},
+    placement::{Placement, Scorer},
     runtimes::RuntimeNeed,
 };
 use serde::{Deserialize, Serialize};
@@ -32,7 +33,12 @@ pub const MAX_CONSTRAINTS: usize = 256;
 /// Maximum number of instances in a gang.
 pub const MAX_GANG_SIZE: u32 = 10_000;
 
-/// The time from a change of demand to its REQUEST. Work that is placed sooner is never stated.
+/// A role gets a shortlist for at most this many instances,
+pub const MAX_SHORTLISTED_INSTANCES: u64 = 32;
+/// in at most this many workloads.
+pub const MAX_SHORTLISTED_WORKLOADS: usize = 8;
+
+/// The time from a change of demand to its REQUEST. No room is made for work that is placed sooner.
 const REQUEST_DELAY: Duration = Duration::from_millis(250);
 
 /// A workload that waits for room.
@@ -63,6 +69,30 @@ pub struct WorkloadRequest {
     /// Whether the cluster autoscaler should add nodes for it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub wants_nodes: bool,
+    /// Asks that the next REVIVE of its role bring only the best few agents. All of the role's
+    /// workloads must have it, and `placed` must be complete.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shortlist: Option<Ranking>,
+}
+
+/// How a framework chooses among the agents on which an instance fits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Ranking {
+    /// Whether it fills agents or spreads over them.
+    pub placement: Placement,
+    /// What it has learned about its GPU tasks.
+    pub scorer: Scorer,
+}
+
+/// Returns whether a role's waiting workloads, given by their numbers of instances, are few enough for
+/// a shortlist.
+pub fn fits_shortlist(counts: impl IntoIterator<Item = u64>) -> bool {
+    let counts = counts.into_iter().take(MAX_SHORTLISTED_WORKLOADS + 1);
+    let (workloads, instances) = counts.fold((0, 0), |(workloads, instances), count| {
+        (workloads + 1, count.saturating_add(instances))
+    });
+    workloads <= MAX_SHORTLISTED_WORKLOADS && (1..=MAX_SHORTLISTED_INSTANCES).contains(&instances)
 }
 
 impl WorkloadRequest {
@@ -143,5 +173,12 @@ impl RequestSchedule {
         self.due_at = None;
         let had_stated = std::mem::replace(&mut self.has_stated, !workloads.is_empty());
         (had_stated || self.has_stated).then(|| request_call(workloads))
+    }
+
+    /// Returns the REQUEST that asks for shortlists before a REVIVE. The usual one still follows it.
+    pub fn state_early(&mut self, workloads: Vec<WorkloadRequest>, now: Instant) -> Call {
+        self.has_stated = true;
+        self.mark_changed(now, true);
+        request_call(workloads)
     }
 }

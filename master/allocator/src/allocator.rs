@@ -356,7 +356,7 @@ impl Allocator {
         let revived = all.filter(|(role, _)| roles.is_empty() || roles.contains(role));
         let clients: Vec<u32> = revived.map(|(_, client)| client).collect();
         self.remove_filters(&clients);
-        self.mark_all_pending();
+        self.mark_pending_for(&clients);
     }
 
     pub(crate) fn ensure_framework(&mut self, id: &FrameworkId) -> u32 {

@@ -92,9 +92,11 @@ impl Allocator {
             return;
         };
         self.tree.set_subscribed(client, is_subscribed);
-        let rules = ClientRules::new(&mut self.dimensions, spec, role, &self.min_allocatable);
+        let mut rules = ClientRules::new(&mut self.dimensions, spec, role, &self.min_allocatable);
         self.classes
             .set_constraints(client, rules.constraints.as_ref());
+        let before = self.rules[client as usize].take().filter(|_| is_subscribed);
+        rules.shortlist = before.and_then(|before| before.shortlist);
         self.rules[client as usize] = Some(rules);
     }
 

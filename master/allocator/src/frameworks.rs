@@ -127,6 +127,8 @@ pub(crate) struct ClientRules {
     pub(crate) accepts_remote: bool,
     pub(crate) visibility: ResourceVisibility,
     pub(crate) constraints: Option<RoleConstraints>,
+    /// The sorted ordinals of the agents on its [shortlist](crate::shortlists).
+    pub(crate) shortlist: Option<Arc<[u32]>>,
 }
 
 /// The kinds of capability-gated resources that are visible to a framework.
@@ -175,6 +177,7 @@ impl ClientRules {
                 refined: has_capability(Capability::ReservationRefinement),
             },
             constraints: RoleConstraints::for_role(&spec.constraints, role),
+            shortlist: None,
         }
     }
 

@@ -29,6 +29,8 @@
 //!   after all others.
 //! - A client with a [`Claim`] on an agent is served first there, and the claimed amounts are
 //!   withheld from all other clients.
+//! - A client with a shortlist is offered only the agents on it, and those where room is claimed or
+//!   held for it.
 //!
 //! # Design
 //!
@@ -77,6 +79,7 @@ mod quota;
 pub mod random;
 mod reclaimable;
 mod share;
+mod shortlists;
 mod starvation;
 mod stats;
 mod tie_break;
@@ -96,5 +99,6 @@ pub use explain::{
 };
 pub use frameworks::FrameworkSpec;
 pub use options::{AgentOrder, AllocatorOptions, Lending, Quota};
+pub use shortlists::FreeAgent;
 pub use starvation::{MAX_SCANS_PER_INTERVAL, StarvedFrameworks};
 pub use stats::AllocatorStats;

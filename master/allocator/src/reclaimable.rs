@@ -43,7 +43,12 @@ impl Allocator {
             .filter(|resource| resource.is_reserved_to(role))
     }
 
-    fn visible_available(&self, agent: &AgentEntry, client: u32, role: &Role) -> Resources {
+    pub(crate) fn visible_available(
+        &self,
+        agent: &AgentEntry,
+        client: u32,
+        role: &Role,
+    ) -> Resources {
         let visibility = self.rules(client).visibility;
         let available = if agent.stale {
             agent.compute_available().0

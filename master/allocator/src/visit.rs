@@ -213,6 +213,9 @@ impl Allocator {
     /// in its role can be skipped.
     fn try_client(&mut self, client: u32, visit: &mut AgentVisit) -> bool {
         self.stats.clients_evaluated += 1;
+        if self.is_passed_over(client, visit.agent) {
+            return false;
+        }
         let (agent, remaining) = (visit.agent, &mut visit.remaining);
         match self.select_offer(
             self.agent(agent),

@@ -63,6 +63,8 @@ pub struct MachineConfig {
     /// Number of (agent, allocator client) pairs examined per slice of an allocation cycle; about 1
     /// ms of work.
     pub allocation_budget: u32,
+    /// Number of agents on a shortlist. A cluster of at most twice as many has no shortlists.
+    pub shortlist_size: usize,
     /// Number of tasks terminated per step while a framework is being removed.
     pub task_removals_per_step: usize,
     /// Maximum number of tasks in one explicit RECONCILE. Limits such as
@@ -203,6 +205,7 @@ impl Default for MachineConfig {
             require_agent_domain: false,
             allocator: AllocatorOptions::default(),
             allocation_budget: 20_000,
+            shortlist_size: 64,
             task_removals_per_step: 500,
             max_reconcile_tasks: 1_000_000,
             network_pool: tepui_network::Pool::default(),

@@ -74,6 +74,10 @@ counters! {
     TasksLaunched => "tasks_launched",
     /// Tepui-specific:
     OffersMade => "offers_made",
+    /// Revives that brought only the best few agents. Tepui-specific:
+    OfferShortlists => "offer_shortlists",
+    /// Those after which all agents were offered. Tepui-specific:
+    OfferShortlistsWidened => "offer_shortlists_widened",
     /// Tepui-specific:
     OffersRescinded => "offers_rescinded",
     /// Idle offers rescinded because another framework could use them. Tepui-specific:

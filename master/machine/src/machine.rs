@@ -43,6 +43,7 @@ use crate::offers::idle_offers::IdleOffers;
 use crate::offers::inverse_offer_table::InverseOfferTable;
 use crate::offers::offer_table::OfferTable;
 use crate::offers::room_search::RoomSearch;
+use crate::offers::shortlists::Shortlists;
 use crate::offers::victims::VictimTable;
 use crate::output::{
     Destination, MasterOutput, MessageBody, OperationAuthor, OutboxMessage, ResponseStatus,
@@ -94,6 +95,7 @@ pub struct Machine {
     pub(crate) demands: DemandTable,
     pub(crate) claims: ClaimTable,
     pub(crate) holds: HoldTable,
+    pub(crate) shortlists: Shortlists,
     pub(crate) guarantee_rounds: GuaranteeRounds,
     pub(crate) room_search: RoomSearch,
     pub(crate) victims: VictimTable,
@@ -179,6 +181,7 @@ impl Machine {
             demands: DemandTable::default(),
             claims: ClaimTable::new(),
             holds: HoldTable::new(),
+            shortlists: Shortlists::new(),
             guarantee_rounds: GuaranteeRounds::default(),
             room_search: RoomSearch::default(),
             victims: VictimTable::default(),

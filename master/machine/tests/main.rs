@@ -23,6 +23,7 @@ mod reconcile;
 mod scenarios;
 mod secrets;
 mod service_instances;
+mod shortlists;
 mod slow_frameworks;
 mod support;
 mod variables;

@@ -78,6 +78,8 @@ fn config(core: &SimContext, master: &MasterHost) -> MachineConfig {
         allocation_budget: core.shape.limits.allocation_budget,
         // Frameworks have few tasks here.
         task_removals_per_step: 2,
+        // Clusters have few agents here.
+        shortlist_size: 1,
         ..MachineConfig::default()
     }
 }

@@ -13,6 +13,7 @@ use tepui_tests::{cluster::wait_for, http::DEFAULT_TIMEOUT};
 with_each_storage!(
     a_job_gets_the_local_files_that_its_team_has_uploaded,
     a_pipeline_needs_no_shared_file_system,
+    the_indexes_of_chunks_are_archived_one_by_one,
     an_outage_blocks_no_task_and_a_drain_waits_for_its_end
 );
 
@@ -98,6 +99,29 @@ fn a_pipeline_needs_no_shared_file_system(storage: Storage) -> Result<()> {
 
     lab.run("job run lab.sum --wait")?;
     ensure!(lab.run("job logs lab.sum")? == "1\n2\n3\n");
+    Ok(())
+}
+
+fn the_indexes_of_chunks_are_archived_one_by_one(storage: Storage) -> Result<()> {
+    let mut cluster = Archived::start(storage)?;
+    let lab = cluster.lab.clone();
+    let command = "echo log $TEPUI_TASK_INDEX; echo $TEPUI_TASK_INDEX >value";
+    let array = json!({"count": 30, "parallelism": 1, "chunk": "auto"});
+    let fields = json!({"array": array, "outputs": ["value"]});
+    apply(&lab, &job("lab.fit", command, fields))?;
+    let fields = json!({"parents": ["lab.fit"], "inputs": ["lab.fit"]});
+    let command = "cat inputs/lab.fit/*/value | sort -n";
+    apply(&lab, &job("lab.sum", command, fields))?;
+    lab.run("job run lab.fit --wait")?;
+    wait_for_text(&lab, "job history lab.sum", "succeeded")?;
+    let values: String = (0..30).map(|index| format!("{index}\n")).collect();
+    ensure!(lab.run("job logs lab.sum")? == values);
+
+    cluster.lose_first_agent()?;
+    for index in [0, 11, 12, 29] {
+        let logs = format!("job logs lab.fit --index {index}");
+        wait_for_text(&lab, &logs, &format!("log {index}\n"))?;
+    }
     Ok(())
 }
 

@@ -63,10 +63,22 @@ array:
     Ok(())
 }
 
-/// `ARRAY_COUNT` sets the size; `make test-arrays` uses 10,000.
+/// `make test-arrays` sets it to 10,000.
+fn array_count() -> Result<usize> {
+    Ok(std::env::var("ARRAY_COUNT").map_or(Ok(200), |count| count.parse())?)
+}
+
 #[test]
-fn every_index_runs_once_through_kills_of_both_leaders() -> Result<()> {
-    let count: usize = std::env::var("ARRAY_COUNT").map_or(Ok(200), |it| it.parse())?;
+fn every_index_runs_once_through_kills_of_both_leaders_and_an_agent() -> Result<()> {
+    run_through_kills(array_count()?, "off")
+}
+
+#[test]
+fn every_index_of_chunks_runs_once_through_kills_of_both_leaders_and_an_agent() -> Result<()> {
+    run_through_kills(10 * array_count()?, "auto")
+}
+
+fn run_through_kills(count: usize, chunk: &str) -> Result<()> {
     let mut cluster = MultiMasterCluster::start(3, &[])?;
     cluster.add_agent(AGENT)?;
     cluster.add_agent(AGENT)?;
@@ -75,7 +87,7 @@ fn every_index_runs_once_through_kills_of_both_leaders() -> Result<()> {
         || SchedulerProcess::spawn("tepui-chronos", &dir, &masters, free_port()?, &[]);
     let mut scheduler = start_scheduler()?;
     let command = format!("echo $TEPUI_TASK_INDEX >> {}/ran", dir.display());
-    let job = json!({"name": "sweep", "schedule": "manual", "retries": 0, "command": command, "array": {"count": count}});
+    let job = json!({"name": "sweep", "schedule": "manual", "retries": 0, "command": command, "array": {"count": count, "chunk": chunk}});
     let cli = |args: &[&str]| {
         let mut command = Command::new(binary("tepui"));
         command
@@ -98,14 +110,18 @@ fn every_index_runs_once_through_kills_of_both_leaders() -> Result<()> {
         Ok(lines.lines().map(str::parse).collect::<Result<_, _>>()?)
     };
     let timeout = DEFAULT_TIMEOUT + Duration::from_millis(20) * count as u32;
-    let kills = if count < 1000 { 2 } else { 6 };
+    let kills = if count < 10_000 { 3 } else { 9 };
     for kill in 1..=kills {
         wait_for("progress", timeout, || {
             Ok((ran()?.len() >= count * kill / (kills + 1)).then_some(()))
         })?;
-        match kill % 2 {
-            0 => drop(std::mem::replace(&mut scheduler, start_scheduler()?)),
-            _ => cluster.restart(cluster.wait_for_leader()?)?,
+        match kill % 3 {
+            1 => cluster.restart(cluster.wait_for_leader()?)?,
+            2 => drop(std::mem::replace(&mut scheduler, start_scheduler()?)),
+            _ => {
+                cluster.agents[0].kill()?;
+                cluster.restart_agent(0, AGENT)?;
+            }
         }
     }
     let status = wait_for("the run's end", timeout, || Ok(waiter.try_wait()?))?;
@@ -116,6 +132,11 @@ fn every_index_runs_once_through_kills_of_both_leaders() -> Result<()> {
     );
     let mut indexes = ran()?;
     indexes.sort_unstable();
-    ensure!(indexes == Vec::from_iter(0..count), "{indexes:?}");
+    let first_wrong = (0..count).find(|index| indexes.get(*index) != Some(index));
+    ensure!(
+        indexes.len() == count && first_wrong.is_none(),
+        "{} indexes ran, and the first wrong one is {first_wrong:?}",
+        indexes.len()
+    );
     Ok(())
 }

@@ -14,19 +14,19 @@ use std::{
 };
 use tepui_tests::{cluster::wait_for, http::DEFAULT_TIMEOUT};
 
-fn define(client: &Client, name: &str, fields: Value) -> Result<()> {
+pub(super) fn define(client: &Client, name: &str, fields: Value) -> Result<()> {
     let response = client.send("POST", &format!("{JOBS}/iso8601"), &job(name, fields))?;
     expect(response, 204, "")
 }
 
 /// Runs a job that must succeed, and returns the run's timestamp.
-fn run(client: &Client, name: &str) -> Result<String> {
+pub(super) fn run(client: &Client, name: &str) -> Result<String> {
     let run = client.json(&format!("job run {name} --wait"))?;
     let id = run["id"].as_str().and_then(|id| id.split_once('@'));
     Ok(id.context("no run ID")?.1.to_owned())
 }
 
-fn files_in(dir: &Path) -> Result<BTreeSet<String>> {
+pub(super) fn files_in(dir: &Path) -> Result<BTreeSet<String>> {
     let mut find = Command::new("find");
     let listed = find
         .arg(dir)
@@ -38,7 +38,7 @@ fn files_in(dir: &Path) -> Result<BTreeSet<String>> {
         .collect())
 }
 
-fn ensure_content(path: &Path, expected: &str) -> Result<()> {
+pub(super) fn ensure_content(path: &Path, expected: &str) -> Result<()> {
     let content = fs::read_to_string(path).with_context(|| path.display().to_string())?;
     ensure!(content == expected, "{}: {content:?}", path.display());
     Ok(())

@@ -23,6 +23,18 @@ use std::{
 const SAFE_OPEN_FLAGS: OFlags = OFlags::NONBLOCK.union(OFlags::NOCTTY);
 
 impl SafeDir {
+    /// Opens a directory below this one. Access to it keeps the credentials of this one's owner.
+    ///
+    /// # Errors
+    /// See [`SafeFsError`].
+    pub fn open_dir(&self, path: &Path) -> Result<SafeDir, SafeFsError> {
+        Ok(SafeDir {
+            fd: self.resolve(path, OFlags::RDONLY | OFlags::DIRECTORY)?,
+            path: self.path.join(path),
+            owner: self.owner,
+        })
+    }
+
     /// Opens a regular file for reading, following symlinks that stay inside the base directory.
     ///
     /// # Errors

@@ -94,13 +94,11 @@ pub fn exec_task(
     joined: Option<&TaskNamespaces>,
     parent: Option<pid_t>,
 ) -> (String, io::Error) {
-    match setup_and_exec(spec, stdio, joined, parent) {
-        Ok(never) => match never {},
+    match prepare_task(spec, stdio, joined, parent) {
+        Ok(()) => exec_program(spec, &spec.env),
         Err(failure) => failure,
     }
 }
-
-enum Never {}
 
 /// A working directory that is verified after mounting. A task can mount volumes over the
 /// directory's ancestors, with symlinks to paths that its user may not access. The directory is
@@ -183,12 +181,13 @@ fn rlimit_error(resource: u32, error: io::Error) -> (String, io::Error) {
     (format!("cannot set rlimit {name}"), error)
 }
 
-fn setup_and_exec(
+/// The part of [`exec_task`] before the exec.
+pub fn prepare_task(
     spec: &ShimSpec<'_>,
     stdio: &StdioFds,
     joined: Option<&TaskNamespaces>,
     parent: Option<pid_t>,
-) -> Result<Never, (String, io::Error)> {
+) -> Result<(), (String, io::Error)> {
     let failed_step = |step: &'static str| move |error: io::Error| (step.to_owned(), error);
     if !bypasses_shell(spec) {
         sys::start_session();
@@ -292,8 +291,7 @@ fn setup_and_exec(
         ));
     }
     sys::unblock_signals();
-    restrictions::before_exec(spec)?;
-    Err(exec_program(spec))
+    restrictions::before_exec(spec)
 }
 
 /// Takes the host's numbers. In a user namespace, the process has its groups already.
@@ -339,20 +337,23 @@ pub fn bypasses_shell(spec: &ShimSpec<'_>) -> bool {
         && spec.env.iter().all(|it| is_preserved_by_shell(it))
 }
 
+/// Returns the name in `NAME=value`.
+pub fn variable_name(variable: &CStr) -> &[u8] {
+    let mut parts = variable.to_bytes().split(|byte| *byte == b'=');
+    parts.next().unwrap_or_default()
+}
+
 /// Returns whether a shell would pass this `NAME=value` variable to its children unchanged.
 fn is_preserved_by_shell(variable: &CStr) -> bool {
-    let name = variable
-        .to_bytes()
-        .split(|it| *it == b'=')
-        .next()
-        .unwrap_or_default();
+    let name = variable_name(variable);
     let is_letter = |it: &u8| it.is_ascii_alphabetic() || *it == b'_';
     name.first().is_some_and(is_letter)
         && name.iter().all(|it| is_letter(it) || it.is_ascii_digit())
         && ![&b"PWD"[..], b"OLDPWD", b"IFS", b"OPTIND"].contains(&name)
 }
 
-fn exec_program(spec: &ShimSpec<'_>) -> (String, io::Error) {
+/// Returns only on failure, like [`exec_task`].
+pub fn exec_program(spec: &ShimSpec<'_>, environment: &[&CStr]) -> (String, io::Error) {
     let Some(program) = spec.program else {
         return ("cannot execute".into(), io::ErrorKind::InvalidInput.into());
     };
@@ -381,11 +382,11 @@ fn exec_program(spec: &ShimSpec<'_>) -> (String, io::Error) {
         // `PWD` is the only variable that the shell would add.
         let pwd = [b"PWD=", pwd.as_os_str().as_bytes()].concat();
         let pwd = CString::new(pwd).unwrap_or_default();
-        let environment: Vec<&CStr> = spec.env.iter().copied().chain([&*pwd]).collect();
+        let environment: Vec<&CStr> = environment.iter().copied().chain([&*pwd]).collect();
         run(first, &spec.direct_argv, &environment);
         // The exec failed: fall back to the shell, which reports the error in its usual wording.
     }
-    run(program, &spec.args, &spec.env);
+    run(program, &spec.args, environment);
     let error = io::Error::last_os_error();
     let program = program.to_string_lossy();
     // The kernel returns ENOENT both for a missing program and for a missing interpreter.

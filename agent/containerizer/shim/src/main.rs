@@ -32,6 +32,7 @@
 mod adoption;
 mod cgroup_view;
 mod child;
+mod chunk;
 mod exec;
 mod fork_server;
 mod hooks;

@@ -57,6 +57,8 @@
 //! | `oom_score_adj` | number |
 //! | `grace_ms` | kill grace period when the shim receives a plain SIGTERM |
 //! | `completion_ms` | maximum run time, after which the task is killed |
+//! | `chunk` | `first:last:ms`: the program runs for these indexes in turn, until one takes that long; see [`chunk`](crate::chunk) |
+//! | `chunk_dir`, `chunk_output`, `chunk_env` | the directory for their results; repeated, a pattern of results in `image_cwd`; repeated, `INDEX:NAME=value` |
 //! | `tty` | `rows:columns` of a terminal for the task; all output then goes to `stdout` |
 //! | `open_stdin` | `1`: standard input is a pipe, not `/dev/null`; a terminal ends lines with CRLF |
 //! | `join`, `started` | `exec` and `session`: pid and start time of the process whose namespaces are entered |
@@ -104,6 +106,11 @@
 //! session and leaves background processes to the task; hanging up before the shim has exited kills
 //! them.
 //!
+//! # `chunk`: task to agent, before each index
+//!
+//! One line, `<index> <its start in milliseconds since the epoch> <state>`, with padding. The state is
+//! `last` if no further index will start, and otherwise `open`. The line is overwritten in place.
+//!
 //! # `exit`: shim to agent, at the end
 //!
 //! The lines `version=1`, `status=<wait status from waitpid>` (or `failed=<text>` if the task could
@@ -116,7 +123,7 @@
 //! None of these files is fsynced: after a reboot the agent knows that its tasks are gone without
 //! reading any of them.
 
-use crate::{hooks::Hook, user_namespace::IdMap};
+use crate::{chunk::Chunk, hooks::Hook, user_namespace::IdMap};
 use std::ffi::CStr;
 
 /// First record of a spec.
@@ -194,6 +201,7 @@ pub struct ShimSpec<'a> {
     pub oom_score_adj: Option<&'a CStr>,
     pub grace_ms: u64,
     pub completion_ms: Option<u64>,
+    pub chunk: Option<Chunk<'a>>,
     pub tty: Option<(u16, u16)>,
     pub open_stdin: bool,
     pub other_user: bool,
@@ -281,6 +289,24 @@ pub fn parse(bytes: &[u8]) -> Result<ShimSpec<'_>, String> {
                     b"hook_seconds" => hook.timeout_seconds = parse_value(key, value)?,
                     b"hook_arg" => hook.args.push(value),
                     _ => hook.env.push(value),
+                }
+            }
+            b"chunk" => {
+                let mut parts = value_as_str(key, value)?.splitn(3, ':');
+                let mut next = || parts.next().unwrap_or_default();
+                spec.chunk = Some(Chunk {
+                    first: parse_number(key, next())?,
+                    last: parse_number(key, next())?,
+                    long_index_ms: parse_number(key, next())?,
+                    ..Chunk::default()
+                });
+            }
+            b"chunk_dir" | b"chunk_output" | b"chunk_env" => {
+                let chunk = spec.chunk.as_mut().ok_or("spec: chunk is missing")?;
+                match key {
+                    b"chunk_dir" => chunk.dir = Some(value),
+                    b"chunk_output" => chunk.outputs.push(value),
+                    _ => chunk.variables.push(value),
                 }
             }
             b"image_volume" => spec.image_volumes.push(value),

@@ -49,7 +49,11 @@ pub fn before_user_switch(spec: &ShimSpec<'_>) -> Result<(), (String, io::Error)
 /// The last steps before exec, so that the filter need not allow the shim's own system calls.
 pub fn before_exec(spec: &ShimSpec<'_>) -> Result<(), (String, io::Error)> {
     if spec.bounding_capabilities.is_some() || keeps_capabilities(spec) {
-        set_capabilities(spec).map_err(|error| {
+        // Installing a filter needs this or `no_new_privs`, which would break setuid programs. Exec
+        // drops it again.
+        let needs_admin = spec.seccomp.is_some()
+            && prctl(libc::PR_GET_NO_NEW_PRIVS, 0, 0).is_ok_and(|is_set| is_set == 0);
+        set_capabilities(spec, if needs_admin { CAP_SYS_ADMIN } else { 0 }).map_err(|error| {
             let step = "cannot set the capabilities, all of which the agent must have itself";
             (step.to_owned(), error)
         })?;
@@ -61,18 +65,19 @@ pub fn before_exec(spec: &ShimSpec<'_>) -> Result<(), (String, io::Error)> {
     }
 }
 
-fn set_capabilities(spec: &ShimSpec<'_>) -> io::Result<()> {
+/// Drops what [`before_exec`] has kept for the filter, in a process that does not exec.
+pub fn after_filter(spec: &ShimSpec<'_>) -> io::Result<()> {
+    spec.seccomp.map_or(Ok(()), |_| set_capabilities(spec, 0))
+}
+
+fn set_capabilities(spec: &ShimSpec<'_>, extra: u64) -> io::Result<()> {
     let ambient = spec.ambient_capabilities.unwrap_or(0);
     // SAFETY: the call takes no arguments.
-    let mut kept = match unsafe { libc::geteuid() } {
-        0 => spec.bounding_capabilities.unwrap_or(u64::MAX),
-        _ => ambient,
-    };
-    // Installing a filter needs this or `no_new_privs`, which would break setuid programs. Exec
-    // drops it again.
-    if spec.seccomp.is_some() && prctl(libc::PR_GET_NO_NEW_PRIVS, 0, 0)? == 0 {
-        kept |= CAP_SYS_ADMIN;
-    }
+    let kept = extra
+        | match unsafe { libc::geteuid() } {
+            0 => spec.bounding_capabilities.unwrap_or(u64::MAX),
+            _ => ambient,
+        };
     let mut header = [CAPABILITY_VERSION, 0];
     // The effective, permitted and inheritable sets: first their low words, then the high ones.
     let mut sets = [[0_u32; 3]; 2];

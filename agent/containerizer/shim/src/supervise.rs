@@ -2,6 +2,7 @@
 
 use crate::{
     child::{self, StdioFds},
+    chunk::{self, Journal},
     interleave_index::TaskOutput,
     logs::RotatingLog,
     pid_range,
@@ -138,6 +139,11 @@ pub fn open_output(spec: &ShimSpec<'_>) -> Result<TaskOutput, String> {
         .map_err(|error| format!("cannot open {}: {error}", log_dir.to_string_lossy()))?;
     // Stays open until the shim exits, because the logs are opened relative to it.
     let sandbox_fd = std::os::fd::IntoRawFd::into_raw_fd(sandbox_fd);
+    open_logs(spec, sandbox_fd)
+}
+
+/// Opens `stdout` and `stderr` in a directory, which must stay open as long as they do.
+pub fn open_logs(spec: &ShimSpec<'_>, sandbox_fd: RawFd) -> Result<TaskOutput, String> {
     let open = |name| {
         RotatingLog::open(sandbox_fd, name, spec.log_bytes, spec.log_rotated).map_err(|error| {
             let name: &CStr = name;
@@ -173,6 +179,13 @@ fn launch(
     if spec.pid_namespace {
         pid_range::choose_next_pid(shim_pid);
     }
+    let journal = spec
+        .chunk
+        .as_ref()
+        .map(|chunk| Journal::create(container_dir.fd.as_raw_fd(), chunk));
+    let journal = journal
+        .transpose()
+        .map_err(|error| format!("cannot create the chunk file: {error}"))?;
     let parent = sys::getpid();
     // Runs in the child, and reports to `read_launch_report` in the parent.
     let child_main = |in_cgroups: bool| {
@@ -188,7 +201,14 @@ fn launch(
         let (step, error) = match recorded {
             Ok(state) => {
                 let _ = sys::write(report_writer.as_raw_fd(), state.as_bytes());
-                child::exec_task(spec, &stdio, None, Some(parent))
+                match (
+                    child::prepare_task(spec, &stdio, None, Some(parent)),
+                    spec.chunk.as_ref().zip(journal.as_ref()),
+                ) {
+                    (Err(failure), _) => failure,
+                    (Ok(()), Some((chunk, journal))) => return chunk::run(spec, chunk, journal),
+                    (Ok(()), None) => child::exec_program(spec, &spec.env),
+                }
             }
             Err(failure) => failure,
         };
@@ -214,12 +234,12 @@ fn launch(
             // SAFETY: exits the child without running the parent's exit handlers.
             Some(0) => unsafe { libc::_exit(child_main(true)) },
             Some(pid) => Ok(pid),
-            None if child::runs_as_root(spec) && spec.seccomp.is_none() => {
+            None if child::runs_as_root(spec) && spec.seccomp.is_none() && journal.is_none() => {
                 let argument_count = spec.args.len().max(spec.direct_argv.len());
                 sys::vfork_spawn(argument_count, &mut || child_main(false))
             }
-            // A child that switches to another user, or that its filter may kill, must not share
-            // the shim's memory.
+            // A child that switches to another user, that its filter may kill, or that runs a chunk,
+            // must not share the shim's memory.
             None => match sys::fork() {
                 // SAFETY: exits the child without running the parent's exit handlers.
                 Ok(0) => unsafe { libc::_exit(child_main(false)) },

@@ -114,15 +114,26 @@ pub fn open_mount_path(path: &CStr, task_writable_dirs: &[&CStr]) -> io::Result<
 /// Closes the descriptors that the agent inherited from its own parent, so that they do not leak to
 /// tasks. Must be called before the shim opens any file.
 pub fn close_inherited_fds() {
+    close_fds_from(3);
+}
+
+/// Closes `first` and all higher descriptors. Nothing may use them afterwards.
+pub fn close_fds_from(first: RawFd) {
     // SAFETY: the calls take no pointers, and nothing uses these descriptors.
     unsafe {
-        if libc::syscall(libc::SYS_close_range, 3_u32, u32::MAX, 0) != 0 {
+        if libc::syscall(libc::SYS_close_range, first, u32::MAX, 0) != 0 {
             // Fallback for Linux before 5.9. Shells and service managers use low numbers.
-            for fd in 3..1024 {
+            for fd in first..1024 {
                 libc::close(fd);
             }
         }
     }
+}
+
+/// Sets an option of this process that takes a number.
+pub fn set_option(option: c_int, value: libc::c_ulong) -> io::Result<()> {
+    // SAFETY: the callers' options take no pointers.
+    check_errno(unsafe { libc::prctl(option, value, 0, 0, 0) }).map(drop)
 }
 
 /// Runs `action` with a user's filesystem permissions. The process must be single-threaded and run

@@ -99,7 +99,7 @@ impl ContainerizerInner {
                 {
                     tracing::warn!(container = id, %error, "failed to write the launch error to the sandbox");
                 }
-                results::write_record(&handle.spec, false);
+                results::write_record(&handle.spec, |record| record.succeeded = false);
                 *handle.phase.lock() = ContainerPhase::Ended;
                 let engine = self.docker.as_ref();
                 if engine.is_some_and(|engine| !engine.may_have_created(&id)) {
@@ -432,6 +432,7 @@ impl ContainerizerInner {
             ended = ended => ended,
             () = enforce_disk_quota(&handle, self.config.disk_watch_interval) => None,
             () = self.kill_if_disconnected(&handle) => None,
+            () = self.watch_chunk(&handle) => None,
         };
         drop(checks);
         let Some(mut termination) = termination else {

@@ -47,6 +47,7 @@ pub(super) async fn watch_group(handle: &ContainerHandle) -> Termination {
         limitation,
         finished_ms: now_ms(),
         last_output: Vec::new(),
+        chunk: None,
         usage: Default::default(),
     }
 }

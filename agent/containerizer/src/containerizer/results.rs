@@ -2,13 +2,18 @@
 
 use super::{ContainerHandle, Containerizer, ContainerizerInner};
 use crate::{
-    event::{Exit, Limitation, Termination},
+    chunk::{self, ChunkProgress},
+    event::{ContainerEvent, Exit, Limitation, Termination},
     isolation::Restrictions,
     results::{OutputSaver, ResultRecord},
     sandbox,
     spec::{ContainerSpec, ContainerizerKind},
 };
-use std::io;
+use std::{io, time::Duration};
+use tepui_workload::chunk::{ChunkReport, LONG_INDEX};
+
+/// How often a chunk is checked for an index that runs long.
+const CHUNK_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Containerizer {
     /// Returns what will be recorded of a job's task, until its container is removed.
@@ -41,7 +46,48 @@ impl ContainerizerInner {
             }
         }
         let succeeded = end.exit.is_success() && !end.killed && end.limitation.is_none();
-        write_record(spec, succeeded);
+        let progress =
+            chunk::first_index(spec).and_then(|_| ChunkProgress::read(&handle.container_dir));
+        end.chunk = progress.map(|progress| progress.report);
+        write_record(spec, |record| {
+            record.succeeded = succeeded;
+            record.task.index = end.chunk.map(|report| report.index).or(record.task.index);
+        });
+    }
+
+    /// Reports a chunk whose last index runs long, so that the scheduler starts the later ones elsewhere.
+    /// Never returns.
+    pub(super) async fn watch_chunk(&self, handle: &ContainerHandle) {
+        let spec = &handle.spec;
+        if let Some(first) = chunk::first_index(spec) {
+            tokio::time::sleep(LONG_INDEX).await;
+            let report = loop {
+                match ChunkProgress::read(&handle.container_dir) {
+                    Some(ChunkProgress {
+                        report,
+                        is_last: true,
+                    }) if report.age >= LONG_INDEX => break report,
+                    // The engine runs only the first index.
+                    None if spec.kind != ContainerizerKind::Process => {
+                        break ChunkReport {
+                            index: first,
+                            age: LONG_INDEX,
+                        };
+                    }
+                    _ => tokio::time::sleep(CHUNK_POLL_INTERVAL).await,
+                }
+            };
+            write_record(spec, |record| {
+                (record.task.index, record.is_running) = (Some(report.index), true);
+            });
+            let container_id = spec.container_id.clone();
+            self.emit(ContainerEvent::LastIndex {
+                container_id,
+                report,
+            })
+            .await;
+        }
+        std::future::pending().await
     }
 
     async fn save_outputs(&self, handle: &ContainerHandle, outputs: &[String]) -> io::Result<()> {
@@ -60,14 +106,11 @@ impl ContainerizerInner {
 }
 
 /// Does nothing unless the container is a job's task.
-pub(super) fn write_record(spec: &ContainerSpec, succeeded: bool) {
-    let Some(pending) = spec.result.as_deref() else {
+pub(super) fn write_record(spec: &ContainerSpec, complete: impl FnOnce(&mut ResultRecord)) {
+    let Some(mut record) = spec.result.as_deref().cloned() else {
         return;
     };
-    let record = ResultRecord {
-        succeeded,
-        ..pending.clone()
-    };
+    complete(&mut record);
     if let Err(error) = record.write(&spec.sandbox) {
         let container = &spec.container_id;
         tracing::warn!(container, %error, "cannot record the task's results");

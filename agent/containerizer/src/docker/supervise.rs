@@ -266,6 +266,7 @@ impl DockerBackend {
             limitation,
             finished_ms: now_ms(),
             last_output: Vec::new(),
+            chunk: None,
             usage: Default::default(),
         }
     }

@@ -8,6 +8,7 @@ use crate::{
 };
 use std::sync::LazyLock;
 use tepui_model::wire;
+use tepui_workload::chunk::CHUNK_VARIABLE;
 
 /// Builtins and reserved words of `dash`.
 const SHELL_BUILTINS: &[&str] = &[
@@ -109,7 +110,8 @@ pub(super) fn put_environment(
     if !std::ptr::eq(command, &spec.command) {
         variables.extend(environment::command_variables(command)?);
     }
-    for line in variables.into_lines() {
+    let is_plan = |line: &String| line.split('=').next() == Some(CHUNK_VARIABLE);
+    for line in variables.into_lines().filter(|line| !is_plan(line)) {
         out.put("env", line);
     }
     Ok(())

@@ -287,6 +287,7 @@ impl ProcessLauncher {
         let image = isolation.restrictions.image.as_ref();
         command::put_environment(&mut out, spec, image, &spec.command)?;
         command::put_working_dir(&mut out, spec, image);
+        crate::chunk::put(&mut out, spec, image);
         out.put("log_dir", &spec.sandbox);
         out.put("log_bytes", self.logs.bytes.to_string());
         out.put("log_rotated", self.logs.rotated.to_string());
@@ -518,6 +519,7 @@ impl ProcessLauncher {
             limitation,
             finished_ms,
             last_output: Vec::new(),
+            chunk: None,
             usage,
         }
     }

@@ -1,6 +1,6 @@
 //! Finds and reads the files in a directory that a task controls.
 
-use crate::{output::StreamFiles, output_interleaved::STREAMS};
+use crate::{chunk, output::StreamFiles, output_interleaved::STREAMS};
 use rustix::fs::{FileType, Stat};
 use std::{
     fs::File,
@@ -9,7 +9,10 @@ use std::{
     path::{Path, PathBuf},
 };
 use tepui_safe_fs::SafeDir;
-use tepui_workload::results::{OutputPatterns, ResultFile};
+use tepui_workload::{
+    chunk::INDEXES_DIR,
+    results::{OutputPatterns, ResultFile},
+};
 
 /// The most files and directories among the results of one task.
 pub const MAX_FILES: usize = 100_000;
@@ -62,7 +65,9 @@ pub(super) fn find(
                     files.push(FoundFile::new(path, &entry.stat));
                 }
                 FileType::Directory
-                    if patterns.may_select_below(&path) && dir.read_link(&path).is_none() =>
+                    if patterns.may_select_below(&path)
+                        && path != Path::new(INDEXES_DIR)
+                        && dir.read_link(&path).is_none() =>
                 {
                     dir_count += 1;
                     remaining.push(path);
@@ -116,7 +121,7 @@ impl SandboxFiles {
     /// # Errors
     /// The sandbox cannot be read.
     pub fn logs(sandbox: &Path) -> io::Result<SandboxFiles> {
-        let dir = SafeDir::open(sandbox)?;
+        let dir = chunk::open_results_dir(sandbox)?;
         let logs = STREAMS.iter();
         let files = logs
             .filter_map(|stream| find_log(&dir, stream.name()))
@@ -136,7 +141,7 @@ impl SandboxFiles {
         if path.as_os_str().is_empty() {
             return SandboxFiles::results(sandbox, &everything);
         }
-        let dir = SafeDir::open(sandbox)?;
+        let dir = chunk::open_results_dir(sandbox)?;
         let files = if let Some(name) = log_name(&path) {
             vec![find_log(&dir, name).ok_or(io::ErrorKind::NotFound)?]
         } else if dir.is_dir(&path)? {

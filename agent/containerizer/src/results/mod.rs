@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::{
     fs,
     io::{self, Write as _},
+    ops::Range,
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
 };
@@ -31,10 +32,34 @@ pub struct ResultRecord {
     /// Whether it has exited with status 0, and its outputs are in the sandbox.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub succeeded: bool,
+    /// Set if it is a [chunk](crate::chunk), whose last index is that in `task`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chunk_start: Option<u32>,
+    /// Whether that last index still runs. The record is then there for the earlier ones.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_running: bool,
 }
 
 impl ResultRecord {
-    /// Returns `None` unless the sandbox is that of a job's task that has ended.
+    /// Returns the indexes that have succeeded in this task before its own.
+    pub fn earlier_indexes(&self) -> Range<u32> {
+        let indexes = self.chunk_start.zip(self.task.index);
+        indexes.map_or(0..0, |(first, last)| first..last)
+    }
+
+    /// Returns the record that one of those would have as a task of its own.
+    pub fn of_earlier_index(&self, index: u32) -> ResultRecord {
+        let mut record = self.clone();
+        record.task.index = Some(index);
+        ResultRecord {
+            succeeded: true,
+            chunk_start: None,
+            is_running: false,
+            ..record
+        }
+    }
+
+    /// Returns `None` unless the sandbox is that of a job's task in which an index has ended.
     pub fn read(sandbox: &Path) -> Option<ResultRecord> {
         read_json(&record_path(sandbox)).ok()?
     }

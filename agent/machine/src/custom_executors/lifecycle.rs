@@ -73,7 +73,9 @@ impl Machine {
                     .for_each(|task| self.handle_probe_result(&task, (*status).clone(), kill));
             }
             // A custom executor runs the checks and health checks of its tasks itself.
-            ContainerEvent::Health { .. } | ContainerEvent::Check(_) => {}
+            ContainerEvent::Health { .. }
+            | ContainerEvent::Check(_)
+            | ContainerEvent::Labeled(_) => {}
         }
     }
 

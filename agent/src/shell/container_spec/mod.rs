@@ -40,7 +40,10 @@ use tepui_service::{
     reload::Reloadable,
     security::{access::ClientIdentity, audit},
 };
-use tepui_workload::results::{INPUTS_LABEL, JobTask};
+use tepui_workload::{
+    chunk::ChunkPlan,
+    results::{INPUTS_LABEL, JobTask},
+};
 
 /// Settings shared by all launches.
 #[derive(Debug, Clone)]
@@ -174,6 +177,7 @@ impl ContainerLaunchContext {
             owner: self.authorizer.current().owner(user, role).into_owned(),
             sandbox: sandbox.to_owned(),
             job: JobTask::of(&launch.task),
+            is_earlier_index: false,
         })
     }
 
@@ -232,8 +236,13 @@ fn result_record(
 ) -> Option<Box<ResultRecord>> {
     let mut resources = resources.iter();
     let role = resources.find_map(|resource| resource.allocation_role.as_ref());
+    let (place, command) = JobTask::of(task).zip(task.command.as_ref())?;
     Some(Box::new(ResultRecord {
-        task: JobTask::of(task)?,
+        chunk_start: place
+            .index
+            .filter(|first| ChunkPlan::of(command, *first).is_some()),
+        is_running: false,
+        task: place,
         user: effective_user(user).to_owned(),
         role: role.map(ToString::to_string).unwrap_or_default(),
         succeeded: false,

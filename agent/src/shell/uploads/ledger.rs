@@ -28,6 +28,10 @@ pub(crate) struct OutputSource {
     pub(crate) owner: String,
     pub(crate) sandbox: PathBuf,
     pub(crate) job: Option<JobTask>,
+    /// Whether it stands for an index that has succeeded before the last of a chunk. `sandbox` is then its
+    /// folder, beside which the task could forge a record.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_earlier_index: bool,
 }
 
 /// How far a container's output has been sent.

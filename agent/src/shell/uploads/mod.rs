@@ -24,8 +24,10 @@ use std::{
     sync::{Arc, atomic::AtomicU64, atomic::Ordering::Relaxed},
     time::{Duration, Instant},
 };
+use tepui_containerizer::{chunk::index_folder, results::ResultRecord};
 use tepui_protocol::link::{AgentMessage, ArchiveMode, UploadReport, agent_message::Kind};
 use tepui_service::http::common_endpoints::run_blocking;
+use tepui_workload::chunk::index_id;
 use tokio::time::{sleep, timeout};
 
 /// The directory in the work directory with a file for each stored [`Entry`].
@@ -95,8 +97,41 @@ impl Uploads {
         }
     }
 
+    /// Follows each index before the last of a chunk like a task that has ended. The container's own output
+    /// is that of the last index.
+    pub(crate) fn follow_earlier_indexes(&self, container: &str) {
+        let ledger = self.ledger.lock();
+        let entry = ledger.entries.get(container);
+        let entry = entry.filter(|entry| entry.is_stored && !entry.source.is_earlier_index);
+        let Some((chunk, first)) =
+            entry.and_then(|entry| Some((entry.source.clone(), entry.source.job.as_ref()?.index?)))
+        else {
+            return;
+        };
+        drop(ledger);
+        // An entry that has the last index already has been through this.
+        let record = ResultRecord::read(&chunk.sandbox);
+        let Some(record) = record.filter(|record| record.earlier_indexes().contains(&first)) else {
+            return;
+        };
+        for index in record.earlier_indexes() {
+            let id = index_id(container, index);
+            self.follow(OutputSource {
+                container: id.clone(),
+                task: index_id(&chunk.task, index),
+                sandbox: index_folder(&chunk.sandbox, index),
+                job: Some(record.of_earlier_index(index).task),
+                is_earlier_index: true,
+                ..chunk.clone()
+            });
+            self.end(&id);
+        }
+        self.update(container, |entry| entry.source.job = Some(record.task));
+    }
+
     /// Notes that a container writes no more.
     pub(crate) fn end(&self, container: &str) {
+        self.follow_earlier_indexes(container);
         let mut ledger = self.ledger.lock();
         if let Some(entry) = ledger.entries.get_mut(container) {
             entry.has_ended = true;
@@ -119,7 +154,13 @@ impl Uploads {
         let Some(entry) = ledger.entries.get_mut(container) else {
             return;
         };
-        let stored = entry.is_stored.then_some(entry.progress);
+        let changeable = |entry: &Entry| {
+            (
+                entry.progress,
+                entry.source.job.as_ref().map(|job| job.index),
+            )
+        };
+        let stored = entry.is_stored.then(|| changeable(entry));
         change(entry);
         if let Some(finished) = ledger.remove_if_finished(container) {
             drop(ledger);
@@ -127,7 +168,8 @@ impl Uploads {
         }
         let entry = ledger.entries.get_mut(container);
         // Under the lock, so that the file of a finished entry is not written again.
-        if let Some(entry) = entry.filter(|entry| has_destination && stored != Some(entry.progress))
+        if let Some(entry) =
+            entry.filter(|entry| has_destination && stored != Some(changeable(entry)))
         {
             entry.is_stored = true;
             let (path, content) = (

@@ -114,7 +114,8 @@ impl Packer {
             return self.append(&TRAILER);
         };
         let source = &entry.source;
-        let succeeded = ResultRecord::read(&source.sandbox).is_some_and(|record| record.succeeded);
+        let succeeded = source.is_earlier_index
+            || ResultRecord::read(&source.sandbox).is_some_and(|record| record.succeeded);
         let mut task = PackedTask {
             id: source.task.clone(),
             index: job.index,

@@ -1,9 +1,11 @@
 //! The order in which a run tries offers.
 
 use super::options::{DEFAULT_CPUS, RunOptions};
-use tepui_framework_machine::placement::{Candidate, Placement, Scorer};
 use tepui_scheduler_api::{task, v1};
-use tepui_workload::room::Room;
+use tepui_workload::{
+    placement::{Candidate, Placement, Scorer},
+    room::Room,
+};
 
 /// Returns the size of one task.
 pub(super) fn needs(options: &RunOptions) -> Room {

@@ -82,6 +82,9 @@ pub(super) struct BatchOptions {
     /// Run it once for each number, such as 0-99, 1,3,7 or 0-100:10; %4 runs four at a time
     #[arg(short, long, value_name = "INDEXES", value_parser = values::array)]
     pub array: Option<ArraySpec>,
+    /// Run short indexes of the array in turn in one task, which is many times faster
+    #[arg(long)]
+    pub chunk: bool,
     /// Wait for other scripts: after, afterany, afterok or afternotok, as in afterok:ID; or singleton
     #[arg(short, long, value_name = "KIND:ID,...", value_parser = values::dependencies)]
     pub dependency: Option<Dependencies>,
@@ -191,6 +194,7 @@ impl BatchOptions {
             gres: self.gres.or(earlier.gres),
             licenses: self.licenses.or(earlier.licenses),
             array: self.array.or(earlier.array),
+            chunk: self.chunk || earlier.chunk,
             dependency: self.dependency.or(earlier.dependency),
             output: self.output.or(earlier.output),
             error: self.error.or(earlier.error),

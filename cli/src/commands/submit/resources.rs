@@ -27,6 +27,8 @@ pub(super) enum LayoutError {
     UnevenGpus { count: u32, nodes: u32 },
     #[error("--array: each index runs on one node; remove --nodes")]
     ArrayOnSeveralNodes,
+    #[error("--chunk: only an array has chunks; add --array")]
+    ChunkWithoutArray,
 }
 
 impl Layout {
@@ -54,6 +56,9 @@ impl Layout {
         }
         if nodes > 1 && options.array.is_some() {
             return Err(LayoutError::ArrayOnSeveralNodes);
+        }
+        if options.chunk && options.array.is_none() {
+            return Err(LayoutError::ChunkWithoutArray);
         }
         Ok(Layout {
             nodes,
@@ -121,6 +126,9 @@ pub(super) fn job_fields(
     if let Some(array) = &options.array {
         let parallelism = array.parallelism.map(|limit| limit.min(MAX_PARALLELISM));
         job["array"] = json!({"count": array.count, "parallelism": parallelism});
+        if options.chunk {
+            job["array"]["chunk"] = "auto".into();
+        }
     } else if layout.nodes > 1 || layout.tasks_per_node > 1 {
         job["gang"] = json!({"count": layout.nodes, "mpi": true});
     }
@@ -154,7 +162,13 @@ mod tests {
             let found = (job["gang"]["count"].as_u64(), job["cpus"].as_u64());
             assert_eq!(found, (nodes, Some(cpus)), "{line}");
         }
-        for line in ["-N 2 -n 5", "-N 4 -n 2", "-N 2 -a 1-3", "-N 2 --gpus=3"] {
+        for line in [
+            "-N 2 -n 5",
+            "-N 4 -n 2",
+            "-N 2 -a 1-3",
+            "-N 2 --gpus=3",
+            "--chunk",
+        ] {
             assert!(job(line).is_err(), "{line}");
         }
     }

@@ -2,7 +2,7 @@
 
 use crate::job::JobDefaults;
 use std::time::Duration;
-use tepui_framework_machine::placement::Placement;
+use tepui_workload::placement::Placement;
 
 /// Settings of the Chronos scheduler. Flag names and defaults match Chronos; see
 /// `tepui-chronos --help`.

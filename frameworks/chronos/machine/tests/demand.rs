@@ -6,7 +6,11 @@ use std::time::Duration;
 use tepui_chronos_machine::demand;
 use tepui_framework_machine::{Scheduler as _, SchedulerInput};
 use tepui_model::wire::{TaskState::*, task_status::Reason};
-use tepui_workload::demand::{DemandReport, DrainOutcome, WorkloadDemand};
+use tepui_workload::{
+    demand::{DemandReport, DrainOutcome, WorkloadDemand},
+    placement::Placement,
+    request::{Ranking, WorkloadRequest, workload_json},
+};
 
 /// Creates a job that is never due, with the given fields, and requests `runs` runs of it.
 fn start_runs(harness: &mut ChronosHarness, name: &str, mut job: Value, runs: usize) {
@@ -130,4 +134,39 @@ fn preempted_run_is_queued_again_without_a_retry() {
     harness.step(SchedulerInput::StatusUpdate(status.into()));
     assert_eq!(counts(&mut harness), [(1, 0)]);
     assert_eq!(harness.runs("victim")[0].failures, 0);
+}
+
+/// Returns the shortlists that are asked for before the first REVIVE of a new job.
+fn shortlists_before_revive(mut job: Value) -> Vec<Option<Ranking>> {
+    let mut harness = ChronosHarness::new();
+    harness.advance(Duration::from_secs(10));
+    harness.output.calls.clear();
+    (job["name"], job["command"]) = ("new".into(), "true".into());
+    harness.post_job(job);
+    harness.advance(Duration::from_millis(100));
+    let calls = &harness.output.calls;
+    let revive = calls.iter().position(|call| call.revive.is_some()).unwrap();
+    let requests = calls[..revive].iter().flat_map(|call| &call.request);
+    let requests = requests.flat_map(|call| &call.requests);
+    let workloads = requests.map(|request| {
+        serde_json::from_str::<WorkloadRequest>(workload_json(request).unwrap()).unwrap()
+    });
+    workloads.map(|workload| workload.shortlist).collect()
+}
+
+#[test]
+fn only_a_few_independent_tasks_ask_for_a_shortlist() {
+    let ranking = Ranking {
+        placement: Placement::Spread,
+        ..Ranking::default()
+    };
+    for job in [json!({}), json!({"array": {"count": 32}})] {
+        assert_eq!(shortlists_before_revive(job), [Some(ranking)]);
+    }
+    for job in [
+        json!({"array": {"count": 33}}),
+        json!({"gang": {"count": 2}}),
+    ] {
+        assert_eq!(shortlists_before_revive(job), []);
+    }
 }

@@ -4,6 +4,7 @@ mod agent_health;
 mod api;
 mod arrays;
 mod calendar;
+mod chunks;
 mod clock_skew;
 mod definitions;
 mod demand;

@@ -1,7 +1,7 @@
 //! Scheduler settings: the flags that affect the state machine. They are fixed for a leader term.
 
 use std::{collections::BTreeSet, time::Duration};
-use tepui_framework_machine::placement::Placement;
+use tepui_workload::placement::Placement;
 
 /// Settings of the state machine. Flag names and defaults follow Marathon; see
 /// `tepui-marathon --help`.

@@ -9,7 +9,6 @@
 //! The other modules are building blocks that every scheduler needs:
 //!
 //! - [`offer_matching`]: offer matching, which fits instances into resource offers;
-//! - [`placement`]: the choice among offers that match;
 //! - [`offer_demand`]: when to send SUPPRESS and REVIVE;
 //! - [`storage_quota`]: limits on the size of the stored records;
 //! - [`shares`]: each team's use of what all teams share;
@@ -46,7 +45,6 @@ pub mod kill_queue;
 pub mod now;
 pub mod offer_demand;
 pub mod offer_matching;
-pub mod placement;
 pub mod scheduler;
 pub mod shares;
 pub mod storage_quota;

@@ -6,6 +6,9 @@
 //! [`MIN_REVIVE_INTERVAL`] apart. One more follows after a delay if launches are still pending, in
 //! case something changed that no offer reflects.
 //!
+//! Before a first REVIVE, a scheduler may state its work and ask for a shortlist, so that it is offered
+//! a few agents instead of all.
+//!
 //! The master rejects the whole framework if one role is unauthorized. Such roles are dropped from
 //! the subscription and retried later. Their launches wait; other roles continue.
 
@@ -32,6 +35,17 @@ pub type RejectedRoles = Arc<BTreeMap<String, String>>;
 /// Returns whether a rejection message mentions `role`.
 pub fn mentions_role(role: &str, reason: &str) -> bool {
     reason.contains(&format!("'{role}'"))
+}
+
+/// The calls that are due, in the order of the fields.
+#[derive(Debug, Default)]
+pub struct DemandCalls {
+    /// UPDATE_FRAMEWORK and SUPPRESS.
+    pub updates: Vec<Call>,
+    /// The roles that are revived for new demand. A REQUEST for their shortlists belongs here.
+    pub new_demand: Vec<String>,
+    /// REVIVE.
+    pub revive: Option<Call>,
 }
 
 /// The demand for offers of all of a framework's roles.
@@ -244,20 +258,24 @@ impl OfferDemand {
         &mut self,
         now: Instant,
         info: impl FnOnce() -> FrameworkInfo,
-    ) -> Vec<Call> {
+    ) -> DemandCalls {
         self.retry_rejected_roles(now);
-        let mut calls = Vec::new();
+        let mut calls = DemandCalls::default();
         if std::mem::take(&mut self.roles_changed) {
             let mut info = info();
             info.roles = self.subscribed_roles().cloned().collect();
+            for demand in self.roles.values_mut() {
+                // Otherwise the update would bring the offers of all agents before the REVIVE.
+                let awaits_revive =
+                    demand.revive_at.is_some() && demand.master_sends_offers != Some(true);
+                demand.master_sends_offers = Some(demand.wants_offers && !awaits_revive);
+            }
             let suppressed = self
                 .subscribed_roles()
-                .filter(|it| !self.roles[*it].wants_offers)
+                .filter(|role| self.roles[*role].master_sends_offers == Some(false))
                 .cloned();
-            calls.push(call::update_framework(info, suppressed.collect()));
-            for demand in self.roles.values_mut() {
-                demand.master_sends_offers = Some(demand.wants_offers);
-            }
+            let update = call::update_framework(info, suppressed.collect());
+            calls.updates.push(update);
         }
         let is_due = |it: Option<Instant>| it.is_some_and(|it| it <= now);
         if !is_due(self.next_due_at) {
@@ -278,14 +296,15 @@ impl OfferDemand {
                 demand.revive_at = (!is_last).then(|| now + self.revive_repeat_delay);
                 demand.master_sends_offers = Some(true);
                 revive.push(role.clone());
+                calls.new_demand.extend((!is_last).then(|| role.clone()));
             }
         }
         if !suppress.is_empty() {
-            calls.push(call::suppress(suppress));
+            calls.updates.push(call::suppress(suppress));
         }
         if !revive.is_empty() {
             self.last_revive_at = Some(now);
-            calls.push(call::revive(revive));
+            calls.revive = Some(call::revive(revive));
         }
         let subscribed = self.subscribed_roles().filter_map(|it| self.roles.get(it));
         let due = subscribed.flat_map(|it| [it.suppress_at, it.revive_at]);
@@ -314,7 +333,8 @@ mod tests {
     /// Formats the calls that are due at `ms` milliseconds.
     fn due_calls(demand: &mut OfferDemand, ms: u64) -> String {
         let mut text = String::new();
-        for it in demand.take_due_calls(at(ms), FrameworkInfo::default) {
+        let calls = demand.take_due_calls(at(ms), FrameworkInfo::default);
+        for it in calls.updates.into_iter().chain(calls.revive) {
             if let Some(it) = it.update_framework {
                 let _ = write!(
                     text,
@@ -346,7 +366,7 @@ mod tests {
         assert_eq!(due_calls(&mut demand, 10), "revive[a]");
         demand.request_offers("a", at(11));
         demand.request_offers("b", at(12));
-        assert_eq!(due_calls(&mut demand, 12), "update[a, b][]");
+        assert_eq!(due_calls(&mut demand, 12), "update[a, b][b]");
         assert_eq!(demand.next_deadline(), Some(at(60)));
         assert_eq!(due_calls(&mut demand, 60), "revive[a, b]");
         demand.stop_requesting_offers("b", at(61));
@@ -357,7 +377,7 @@ mod tests {
         assert_eq!(demand.next_deadline(), None);
         demand.remove_role("b");
         demand.handle_subscribed(at(9000));
-        assert_eq!(due_calls(&mut demand, 9000), "update[a][] revive[a]");
+        assert_eq!(due_calls(&mut demand, 9000), "update[a][a] revive[a]");
     }
 
     #[test]
@@ -374,7 +394,7 @@ mod tests {
         demand.handle_subscribed(at(0));
         demand.request_offers("a", at(0));
         demand.request_offers("b", at(0));
-        assert_eq!(due_calls(&mut demand, 0), "update[a, c][c] revive[a]");
+        assert_eq!(due_calls(&mut demand, 0), "update[a, c][a, c] revive[a]");
         assert!(demand.rejected_roles()["b"].contains("--roles"));
         demand.handle_rejection("something else is wrong", at(10));
         assert_eq!(demand.rejected_roles().len(), 1);
@@ -382,10 +402,13 @@ mod tests {
         assert_eq!(demand.next_deadline(), Some(at(60_000)));
         assert_eq!(
             due_calls(&mut demand, 60_000),
-            "update[a, b, c][c] revive[b]"
+            "update[a, b, c][b, c] revive[b]"
         );
         demand.handle_rejection("'b' is still not permitted", at(60_001));
-        assert_eq!(due_calls(&mut demand, 60_001), "update[a, c][c] revive[a]");
+        assert_eq!(
+            due_calls(&mut demand, 60_001),
+            "update[a, c][a, c] revive[a]"
+        );
         demand.remove_role("b");
         assert!(demand.rejected_roles().is_empty());
     }

@@ -2,11 +2,11 @@
 //! numbers.
 
 use std::{path::PathBuf, time::Duration};
-use tepui_framework_machine::placement::Placement;
 use tepui_service::{
     flags::value::{FlagValue, FlagValueError, split_list},
     zookeeper::ZkUrl,
 };
+use tepui_workload::placement::Placement;
 
 /// A duration given in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

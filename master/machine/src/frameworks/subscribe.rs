@@ -535,8 +535,10 @@ impl Machine {
         if suppress {
             self.counters.increment(Counter::MessagesSuppressOffers);
             self.allocator.suppress(framework_id, &roles);
+            self.end_shortlists(framework_id, |role| roles.contains(role));
         } else {
             self.counters.increment(Counter::MessagesReviveOffers);
+            self.choose_shortlists(framework_id, &roles);
             self.allocator.revive(framework_id, &roles);
             self.guarantee_rounds.on_revive(&roles);
             self.inverse_offers.clear_framework_filters(framework_id);

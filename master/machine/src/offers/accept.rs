@@ -126,6 +126,7 @@ impl Machine {
             shared_volume_uses: Resources::default(),
             secret_bytes: 0,
         };
+        self.use_shortlist((framework_id, &offer.role), &operations);
         let accept = self.apply_operations(accept, operations);
         if batch.has_next {
             let id = offer_ids[0].clone();

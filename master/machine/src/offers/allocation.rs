@@ -513,6 +513,7 @@ impl Machine {
         if !has_more {
             let for_release = self.allocate_for_release();
             self.make_offers(for_release);
+            self.end_spent_shortlists();
             self.make_room();
             self.rescind_idle_offers();
         }
@@ -651,6 +652,7 @@ impl Machine {
     /// removal). Its next subscription states its workloads anew.
     pub(crate) fn recover_framework_offers(&mut self, framework_id: &FrameworkId) {
         self.demands.forget_workloads(framework_id);
+        self.end_shortlists(framework_id, |_| true);
         self.await_confirmation(framework_id);
         for number in self.offers.numbers_for_framework(framework_id) {
             if let Some(offer) = self.remove_offer(number) {

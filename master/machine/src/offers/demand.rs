@@ -32,6 +32,9 @@ const REQUEST_TTL: Duration = Duration::from_secs(300);
 /// How long after a launch the master waits for the framework's new counts.
 const RESTATE_TIME: Duration = Duration::from_secs(2);
 
+/// How long no room is made for work that is new when it asks for a shortlist, unless it is stated again.
+const SHORTLIST_SEARCH_DELAY: Duration = Duration::from_secs(1);
+
 /// How long no room is made for a demand that left its claim unused. Doubles with each repeat.
 const UNUSED_CLAIM_BACKOFF: Duration = Duration::from_secs(60);
 const MAX_DOUBLINGS: u32 = 6;
@@ -64,6 +67,8 @@ pub(crate) struct DemandProgress {
     /// The agents on which claims last expired unused. They are tried last.
     pub(crate) failed_agents: Vec<AgentId>,
     backoffs: u32,
+    /// Whether it has been stated only to get a shortlist.
+    is_early: bool,
     pub(crate) hold: HoldProgress,
 }
 
@@ -79,6 +84,11 @@ impl Demand {
 
     pub(crate) fn is_gang(&self) -> bool {
         self.workload.as_ref().is_some_and(|it| it.demand.is_gang)
+    }
+
+    fn wants_shortlist(&self) -> bool {
+        let workload = self.workload.as_ref();
+        workload.is_some_and(|workload| workload.shortlist.is_some())
     }
 
     fn is_waiting(&self) -> bool {
@@ -111,6 +121,8 @@ struct Statement {
     made_at: Instant,
     /// Until then, the workloads' counts may include instances that have been launched.
     stale_until: Instant,
+    /// The roles that have been revived since.
+    revived: BTreeSet<Role>,
 }
 
 /// The demand of all frameworks.
@@ -142,6 +154,35 @@ impl DemandTable {
         let current = current.filter(move |it| it.stale_until <= now);
         let demands = current.flat_map(|it| &it.demands);
         demands.filter(move |it| it.is_waiting() && it.progress.search_at <= now)
+    }
+
+    /// Returns the demands that wait in one of a framework's roles.
+    pub(crate) fn waiting_in(
+        &self,
+        framework_id: &FrameworkId,
+        role: &Role,
+    ) -> impl Iterator<Item = &Demand> {
+        let statement = self.statements.get(framework_id).into_iter();
+        let demands = statement.flat_map(|statement| &statement.demands);
+        demands.filter(move |demand| demand.room.role == *role && demand.is_waiting())
+    }
+
+    /// Returns a role's waiting demands, if all want a shortlist and this is its first REVIVE since they
+    /// were stated. A later one is for other work.
+    pub(crate) fn take_shortlisted(
+        &mut self,
+        framework_id: &FrameworkId,
+        role: &Role,
+    ) -> Vec<Demand> {
+        let statement = self.statements.get_mut(framework_id);
+        let is_first = statement.is_some_and(|statement| statement.revived.insert(role.clone()));
+        let waiting = || self.waiting_in(framework_id, role);
+        let is_wanted = |demand: &Demand| demand.wants_shortlist() && !demand.is_gang();
+        if is_first && waiting().all(is_wanted) {
+            waiting().cloned().collect()
+        } else {
+            Vec::new()
+        }
     }
 
     pub(crate) fn has_stated(&self, framework_id: &FrameworkId) -> bool {
@@ -321,10 +362,12 @@ impl Machine {
             demands,
             made_at: self.now,
             stale_until: self.now,
+            revived: BTreeSet::new(),
         };
         self.demands
             .statements
             .insert(framework_id.clone(), statement);
+        self.recount_shortlists(framework_id);
         self.room_search.hurry(self.now);
         result
     }
@@ -342,7 +385,9 @@ impl Machine {
             same.count = same.count.saturating_add(demand.count);
             return Ok(());
         }
-        if let Some(same) = before.iter().find(|it| it.is_same(&demand)) {
+        let is_early = demand.wants_shortlist();
+        let known = before.iter().find(|known| known.is_same(&demand));
+        if let Some(same) = known.filter(|known| is_early || !known.progress.is_early) {
             demand.progress = same.progress.clone();
         } else {
             let constraints = demand.workload.iter().flat_map(|it| &it.demand.constraints);
@@ -353,10 +398,15 @@ impl Machine {
             demand.progress = DemandProgress {
                 id: self.demands.last_id,
                 constraints: constraints.map_err(|it| format!("constraints: {it}"))?,
-                search_at: self.now,
+                search_at: if is_early {
+                    self.now + SHORTLIST_SEARCH_DELAY
+                } else {
+                    self.now
+                },
+                is_early,
                 ..DemandProgress::default()
             };
-            demand.progress.hold.search_at = self.now + HOLD_DELAY;
+            demand.progress.hold.search_at = demand.progress.search_at + HOLD_DELAY;
         }
         demands.push(demand);
         Ok(())

@@ -36,9 +36,13 @@ impl Machine {
                 self.state.quotas().len() > 0
                     && !self.allocator.is_within_limits(&offer.role, &more())
             };
-            let is_partial = counts
-                .remove(&offer.role)
-                .is_some_and(|it| it < self.agents.len());
+            // The agents that a shortlist leaves out would not be better.
+            let is_partial = counts.remove(&offer.role).is_some_and(|offered| {
+                let shortlist = self
+                    .shortlists
+                    .get(&(framework_id.clone(), offer.role.clone()));
+                offered + shortlist.map_or(0, |shortlist| shortlist.passed_over) < self.agents.len()
+            });
             let hints = OfferHints {
                 agents: u32::try_from(self.agents.len()).ok().filter(|_| is_partial),
                 held: self

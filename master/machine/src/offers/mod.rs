@@ -24,4 +24,5 @@ mod release_offers;
 pub(crate) mod roles;
 pub(crate) mod room_plan;
 pub(crate) mod room_search;
+pub(crate) mod shortlists;
 pub(crate) mod victims;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::MasterHarness;
 use serde_json::{Value, json};
-use tepui_master_machine::config::RolePriority;
+use tepui_master_machine::config::{MachineConfig, RolePriority};
 use tepui_master_machine::output::MasterOutput;
 use tepui_model::id::AgentId;
 
@@ -22,8 +22,13 @@ impl RoomCluster {
     }
 
     pub fn with_idle_offer_timeout(agents: usize, seconds: u64) -> RoomCluster {
+        let timeout = Duration::from_secs(seconds);
+        RoomCluster::configured(agents, |config| config.idle_offer_timeout = timeout)
+    }
+
+    pub fn configured(agents: usize, configure: impl FnOnce(&mut MachineConfig)) -> RoomCluster {
         let mut master = MasterHarness::new();
-        master.config.idle_offer_timeout = Duration::from_secs(seconds);
+        configure(&mut master.config);
         for (role, priority) in [("prod", 1), ("batch", 0)] {
             let setting = RolePriority {
                 priority,

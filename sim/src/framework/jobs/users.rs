@@ -127,6 +127,7 @@ pub(super) fn next_task_set_command(
             "array" => {
                 job["array"] = json!({
                     "count": 8, "parallelism": PARALLELISM, "maxFailures": random.below(3),
+                    "chunk": random.pick(&["auto", "off"]),
                 })
             }
             _ => job["gang"] = json!({"count": random.between(2, 4)}),

@@ -70,6 +70,7 @@ pub(super) fn run_json<'a>(snapshot: &'a ChronosSnapshot, run: &'a Run) -> RunJs
         failures,
         attempts,
         tasks: _,
+        chunk_end: _,
     } = run;
     let has_page = snapshot.view.framework_id.is_some() && run.has_started();
     RunJson {

@@ -32,17 +32,23 @@ pub(super) fn list(request: &ApiRequest<'_>) -> HandlerResult {
         let message = format!("status: expected one of {}", STATUSES.join(", "));
         return Err(ChronosApiError::bad_request(message));
     }
-    let with_status = |status| {
+    // No index of an open chunk is known to have started.
+    let chunks = state
+        .members_of(&id)
+        .filter_map(|member| member.open_chunk());
+    let pending = tasks.pending.ranges().chain(chunks).collect();
+    let known_members = || {
         state
             .members_of(&id)
-            .filter(move |it| run_status(it) == status)
+            .filter(|member| member.chunk_end.is_none())
     };
-    let mut indexes = BTreeMap::from([("pending".to_owned(), tasks.pending.clone())]);
+    let with_status = |status| known_members().filter(move |member| run_status(member) == status);
+    let mut indexes = BTreeMap::from([("pending".to_owned(), pending)]);
     for status in STATUSES.into_iter().filter(|it| *it != "succeeded") {
         let members = with_status(status).filter_map(|it| it.id.index);
         indexes.insert(status.to_owned(), members.map(|it| (it, it)).collect());
     }
-    let members = state.members_of(&id).filter(|it| {
+    let members = known_members().filter(|it| {
         it.id.index.map(|it| it as usize) >= from
             && status.is_none_or(|only| only == run_status(it))
     });
@@ -53,8 +59,9 @@ pub(super) fn list(request: &ApiRequest<'_>) -> HandlerResult {
 
 /// Returns the number of a run's indexes in each state, if it has indexes.
 pub(super) fn counts_json(view: &ChronosView, run: &Run) -> Option<TaskCountsJson> {
-    let (tasks, pending) = (run.tasks.as_ref()?, run.pending_count());
+    let tasks = run.tasks.as_ref()?;
     let counts = view.member_counts.get(&run.id).copied().unwrap_or_default();
+    let pending = run.pending_count() + counts.chunked;
     Some(TaskCountsJson {
         gang: tasks.is_gang,
         count: tasks.count,

@@ -30,7 +30,7 @@ pub use parse::{
 };
 pub use serialize::{JobJson, UriFormat};
 pub use submission::{Dependency, DependencyCondition, IndexRange, SentFile, Submission};
-pub use task_set::{JobArray, JobGang};
+pub use task_set::{Chunking, JobArray, JobGang};
 pub use validation_error::{FieldIssue, JobValidationError};
 
 use crate::{
@@ -95,6 +95,12 @@ pub(crate) const FEATURES: &[Feature] = &[
         format_version: 3,
         cluster_version: 5,
         is_used_by: |record| record.name.starts_with("jobs/") && has_field(record, "/submission"),
+    },
+    Feature {
+        name: "array.chunk",
+        format_version: 3,
+        cluster_version: 5,
+        is_used_by: |record| record.name.starts_with("jobs/") && has_field(record, "/array/chunk"),
     },
     GPU_USAGE,
 ];

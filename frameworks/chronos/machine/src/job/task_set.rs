@@ -19,6 +19,17 @@ pub struct JobArray {
     /// A run stops when more indexes than this have failed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub max_failures: Option<u32>,
+    /// Whether a task may run several indexes.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub chunk: Option<Chunking>,
+}
+
+/// How many indexes one task of an array runs, if more than one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Chunking {
+    /// As many as take about a second.
+    Auto,
 }
 
 impl JobArray {
@@ -41,6 +52,13 @@ pub struct JobGang {
 }
 
 impl Job {
+    /// Returns whether it is an array whose tasks may run several indexes.
+    pub(crate) fn has_chunks(&self) -> bool {
+        self.array
+            .as_ref()
+            .is_some_and(|array| array.chunk.is_some())
+    }
+
     /// Returns whether both jobs have the same indexes, with the same parameters.
     pub(crate) fn has_same_indexes(&self, other: &Job) -> bool {
         let [own, others] = [self, other].map(|job| {

@@ -1,10 +1,12 @@
 //! Builds the `TaskInfo` for a run from its job and the matched offer.
 
 mod batch;
+mod chunk;
 mod command;
 mod container;
 mod task_id;
 
+pub(crate) use chunk::plan_chunk;
 pub(crate) use task_id::{format_task_id, is_task_id};
 
 use crate::{

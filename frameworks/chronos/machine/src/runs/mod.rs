@@ -79,6 +79,10 @@ pub struct Run {
     /// Set for an array or gang. Each of its attempts then shows one member's task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tasks: Option<Box<TaskSet>>,
+    /// Set for a member whose task may also run the following indexes, up to this one. They are neither
+    /// pending nor members until its agent has reported how far the task goes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chunk_end: Option<u32>,
 }
 
 fn is_zero(number: &u32) -> bool {
@@ -223,6 +227,7 @@ impl Run {
             failures: 0,
             attempts: Vec::new(),
             tasks: None,
+            chunk_end: None,
         }
     }
 

@@ -1,8 +1,8 @@
 //! The progress of a run that has many tasks.
 //!
 //! An index that has started is a *member*: a [`Run`] of its own, with attempts and
-//! retries. An index that is neither pending nor a member has succeeded, so the size of an array
-//! costs nothing.
+//! retries. An index that is neither pending, nor a member, nor in a member's chunk has succeeded, so
+//! the size of an array costs nothing.
 
 use super::{Attempt, Run, RunOutcome, RunState, TaskUsage, is_zero};
 use crate::Job;
@@ -26,6 +26,9 @@ pub struct TaskSet {
     /// The most that any one task has used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usage: Option<TaskUsage>,
+    /// How many indexes the next task may run. Zero stands for one.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub chunk_size: u32,
 }
 
 impl TaskSet {
@@ -39,6 +42,7 @@ impl TaskSet {
             pending: IndexRanges::from_iter([(0, count.checked_sub(1)?)]),
             longest_seconds: 0,
             usage: None,
+            chunk_size: 0,
         }))
     }
 }
@@ -52,6 +56,11 @@ impl Run {
     /// Returns the number of its indexes that have not started.
     pub fn pending_count(&self) -> u32 {
         self.tasks.as_ref().map_or(0, |it| it.pending.count())
+    }
+
+    /// Returns the first and last index of a member's chunk, while it is not known which of them run.
+    pub(crate) fn open_chunk(&self) -> Option<(u32, u32)> {
+        self.id.index.zip(self.chunk_end)
     }
 
     /// Returns whether a queued run repeats only some indexes, and so cannot stand in for another.
@@ -110,6 +119,14 @@ impl IndexRanges {
         }
         Some(first)
     }
+
+    /// Removes the indexes up to `last`, which must be among the lowest range.
+    pub fn remove_up_to(&mut self, last: u32) {
+        self.0.pop_front_if(|(_, end)| *end <= last);
+        if let Some((first, _)) = self.0.front_mut() {
+            *first = (last + 1).max(*first);
+        }
+    }
 }
 
 impl FromIterator<(u32, u32)> for IndexRanges {
@@ -157,9 +174,21 @@ pub struct MemberCounts {
     pub failed: u32,
     /// Those that were killed.
     pub killed: u32,
+    /// The indexes that follow the running members in their chunks.
+    pub chunked: u32,
 }
 
 impl MemberCounts {
+    pub(crate) fn add(&mut self, member: &Run) {
+        *self.of(member) += 1;
+        self.chunked += member.open_chunk().map_or(0, |(first, last)| last - first);
+    }
+
+    pub(crate) fn remove(&mut self, member: &Run) {
+        *self.of(member) -= 1;
+        self.chunked -= member.open_chunk().map_or(0, |(first, last)| last - first);
+    }
+
     /// Returns the count that a member belongs to.
     pub(crate) fn of(&mut self, member: &Run) -> &mut u32 {
         match (member.state, member.outcome()) {

@@ -15,6 +15,7 @@ use tepui_framework_machine::{
     offer_matching::{OfferMatch, OfferRemainder},
 };
 use tepui_model::wire::TaskInfo;
+use tepui_workload::chunk::CHUNK_VARIABLE;
 
 /// The offer of one task, and the resources that were matched there.
 pub(super) type Place<'a> = (&'a OfferRemainder, OfferMatch);
@@ -46,10 +47,16 @@ impl ChronosScheduler {
         self.report_launch(&run);
         run.stamp = Some(stamp);
         let mut tasks = Vec::with_capacity(places.len());
-        for place in places {
-            let member = self.next_member(&mut run);
-            let (attempt, mut task) = self.build_attempt(&job, &run, member.as_ref(), place);
+        for (places_left, place) in (1..=places.len() as u32).rev().zip(places) {
+            let mut member = self.next_member(&mut run);
+            if let Some(member) = &mut member {
+                member.chunk_end = self.max_chunk_end(&job, &run, member, places_left);
+            }
+            let (attempt, mut task) = self.build_attempt(&job, &run, member.as_mut(), place);
             if let Some(mut member) = member {
+                if let Some((tasks, last)) = run.tasks.as_mut().zip(member.chunk_end) {
+                    tasks.pending.remove_up_to(last);
+                }
                 member.start_attempt(stamp, attempt.clone());
                 self.put_member(member);
             }
@@ -94,21 +101,22 @@ impl ChronosScheduler {
         ))
     }
 
+    /// Shortens the member's chunk to what one task can describe.
     fn build_attempt(
         &self,
         job: &Job,
         run: &Run,
-        member: Option<&Run>,
+        member: Option<&mut Run>,
         (offer, matched): Place<'_>,
     ) -> (Attempt, TaskInfo) {
         let (stamp, index) = (
             run.stamp.unwrap_or(run.id.at),
-            member.and_then(|it| it.id.index),
+            member.as_ref().and_then(|member| member.id.index),
         );
         // An array counts failures for each member, and a gang for all together.
-        let number = run.failures + member.map_or(0, |it| it.failures);
+        let number = run.failures + member.as_ref().map_or(0, |member| member.failures);
         let task_id = launch::format_task_id(stamp, number, job, &run.given, index);
-        let task = launch::build_task_info(RunLaunch {
+        let launch = RunLaunch {
             job,
             overrides: &run.given,
             index,
@@ -124,7 +132,20 @@ impl ChronosScheduler {
             resources: matched.resources,
             ports: matched.ports,
             settings: &self.settings,
+        };
+        let chunk = member.and_then(|member| {
+            let plan = launch::plan_chunk(&launch, member.chunk_end.take()?)?;
+            member.chunk_end = Some(plan.last);
+            Some(plan)
         });
+        let mut task = launch::build_task_info(launch);
+        if let Some(plan) = chunk {
+            gang::set_variable(
+                &mut task,
+                CHUNK_VARIABLE,
+                serde_json::json!(plan).to_string(),
+            );
+        }
         let attempt = Attempt {
             task_id,
             number,

@@ -22,9 +22,8 @@ use std::{
 use tepui_framework_machine::{
     Instant,
     offer_matching::{OfferMatch, OfferRemainder},
-    placement::BETTER_OFFER_WAIT,
 };
-use tepui_workload::room::Room;
+use tepui_workload::{placement::BETTER_OFFER_WAIT, room::Room};
 
 /// How long offers are kept without progress. The master counts them as idle after a second.
 const COLLECTION_TIME: Duration = Duration::from_millis(500);

@@ -33,7 +33,7 @@ impl ChronosScheduler {
         }
         let mut counts: OrdMap<_, MemberCounts> = OrdMap::new();
         for (id, member) in &self.state.members {
-            *counts.entry(id.whole()).or_default().of(member) += 1;
+            counts.entry(id.whole()).or_default().add(member);
             let run = self.state.runs.get(&id.whole());
             let is_supervised =
                 run.is_some_and(|it| member.is_finished() || it.state == RunState::Active);

@@ -49,6 +49,10 @@ impl ChronosScheduler {
 
     /// Inserts or updates a member, or forgets it if it is one success of many.
     pub(super) fn put_member(&mut self, mut member: Run) {
+        if !member.has_task() {
+            // The task has ended without a report, so no later index is known to have run.
+            self.return_rest_of_chunk(&mut member);
+        }
         let (id, run_id) = (member.id.clone(), member.id.whole());
         let Some(run) = self.state.runs.get(&run_id).cloned() else {
             return;
@@ -114,7 +118,7 @@ impl ChronosScheduler {
         }
     }
 
-    fn remove_member(&mut self, id: &RunId) {
+    pub(super) fn remove_member(&mut self, id: &RunId) {
         if let Some(member) = self.state.members.remove(id) {
             self.unindex_member(&member);
             self.usage.remove(id, self.now);
@@ -131,12 +135,11 @@ impl ChronosScheduler {
     }
 
     pub(super) fn index_member(&mut self, member: &Run) {
-        *self
-            .members
+        self.members
             .counts
             .entry(member.id.whole())
             .or_default()
-            .of(member) += 1;
+            .add(member);
         self.track_usage(member);
         if let Some(task_id) = member.awaited_task() {
             self.runs_by_task
@@ -149,7 +152,7 @@ impl ChronosScheduler {
 
     fn unindex_member(&mut self, member: &Run) {
         let counts = self.members.counts.entry(member.id.whole()).or_default();
-        *counts.of(member) -= 1;
+        counts.remove(member);
         if *counts == MemberCounts::default() {
             self.members.counts.remove(&member.id.whole());
         }

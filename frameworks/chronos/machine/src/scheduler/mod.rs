@@ -29,6 +29,7 @@ mod activity;
 mod agent_health;
 mod attempts;
 mod avoided_agents;
+mod chunks;
 mod clock_skew;
 mod commands;
 mod completion;
@@ -79,9 +80,9 @@ use tepui_auth::{shares::Pool, teams::Directory};
 use tepui_framework_machine::{
     Instant, InvalidRecord, Now, Scheduler, SchedulerInput, SchedulerOutput, StorageQuota,
     StoredRecord, Timestamp, activity::Activity, kill_queue::KillQueue, offer_demand::OfferDemand,
-    placement::Scorer, shares::Tally, wire,
+    shares::Tally, wire,
 };
-use tepui_workload::request::RequestSchedule;
+use tepui_workload::{placement::Scorer, request::RequestSchedule};
 
 /// Maximum number of runs changed in one step; large runs count for more. A step is stored
 /// atomically and must fit in one write, so the remaining work follows immediately in the next

@@ -5,12 +5,12 @@ use std::{mem, time::Duration};
 use tepui_framework_machine::{
     call,
     offer_matching::{MatchContext, OfferRemainder},
-    placement::BETTER_OFFER_WAIT,
 };
 use tepui_model::{
     hash,
     wire::{self, Filters, OfferId},
 };
+use tepui_workload::placement::BETTER_OFFER_WAIT;
 
 const NO_FILTER: Filters = Filters {
     refuse_seconds: Some(0.0),

@@ -13,11 +13,11 @@ use std::{
     cmp::Reverse,
     collections::{BTreeMap, BinaryHeap, VecDeque},
 };
-use tepui_framework_machine::{
-    offer_matching::{OfferMatch, OfferRemainder},
+use tepui_framework_machine::offer_matching::{OfferMatch, OfferRemainder};
+use tepui_workload::{
     placement::{BETTER_OFFER_WAIT, Candidate, Placement, Score},
+    room::Room,
 };
-use tepui_workload::room::Room;
 
 /// No further run gets a hold in a step that has examined this many agents for one.
 const MAX_FORECASTS: usize = 4096;
@@ -220,6 +220,15 @@ impl ChronosScheduler {
         1 + work_units(override_bytes) + self.job_work_units(&id.job) / sets
     }
 
+    pub(super) fn placement_of(&self, demand: &RunDemand) -> Placement {
+        // The default says nothing about what a job really uses.
+        if demand.resources.cpus.as_f64() == self.settings.defaults.cpus {
+            Placement::Spread
+        } else {
+            self.settings.placement
+        }
+    }
+
     pub(super) fn place_run(
         &self,
         turn: &Turn<'_>,
@@ -233,12 +242,7 @@ impl ChronosScheduler {
             ..
         } = search.demand;
         let (needs, duration) = (search.needs, turn.lane.duration);
-        // The default says nothing about what a job really uses.
-        let placement = if resources.cpus.as_f64() == self.settings.defaults.cpus {
-            Placement::Spread
-        } else {
-            self.settings.placement
-        };
+        let placement = self.placement_of(search.demand);
         let rank = |offer: &OpenOffer, index| {
             Reverse((self.scorer.score(needs, offer.agent, placement), index))
         };

@@ -355,7 +355,10 @@ impl ChronosScheduler {
             return None;
         }
         let timeout = job.and_then(|it| it.max_completion_time)?;
-        let timeout = Duration::from_secs(timeout.into());
+        let mut timeout = Duration::from_secs(timeout.into());
+        if run.chunk_end.is_some() {
+            timeout += super::chunks::REPORT_TIME;
+        }
         let deadline = self.deadline(run, attempt.started_at?, timeout);
         if deadline > self.now.monotonic {
             return Some(deadline);

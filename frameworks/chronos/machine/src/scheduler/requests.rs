@@ -6,7 +6,7 @@ use std::{cmp::Reverse, collections::BTreeSet};
 use tepui_framework_machine::shares::take_fairly;
 use tepui_workload::{
     demand::{DrainOutcome, WorkloadDemand},
-    request::{MAX_REQUESTS, WorkloadRequest},
+    request::{MAX_REQUESTS, Ranking, WorkloadRequest, fits_shortlist},
 };
 
 impl ChronosScheduler {
@@ -17,9 +17,32 @@ impl ChronosScheduler {
             let has_demand = self.launch_queue.groups().next().is_some();
             self.requests.mark_changed(now, has_demand);
         }
-        if !self.requests.is_due(now) {
-            return;
+        if self.requests.is_due(now) {
+            let workloads = self.waiting_workloads(&[]);
+            self.output.calls.extend(self.requests.state(workloads));
         }
+    }
+
+    /// Asks for a shortlist in each of the `roles` that has only a few tasks to place.
+    pub(super) fn request_shortlists(&mut self, roles: &[String]) {
+        let has_little_work = |role: &&String| {
+            let groups = || {
+                let all = self.launch_queue.groups();
+                all.filter(|group| group.demand.key.role == **role)
+            };
+            fits_shortlist(groups().flat_map(|group| group.launches.values().copied()))
+                && groups().all(|group| group.demand.key.gang_size.is_none())
+        };
+        let shortlisted: Vec<&String> = roles.iter().filter(has_little_work).collect();
+        if !shortlisted.is_empty() {
+            let workloads = self.waiting_workloads(&shortlisted);
+            let request = self.requests.state_early(workloads, self.now.monotonic);
+            self.output.calls.push(request);
+        }
+    }
+
+    /// Returns the workloads, most urgent first. Those of the `shortlisted` roles ask for a shortlist.
+    fn waiting_workloads(&self, shortlisted: &[&String]) -> Vec<WorkloadRequest> {
         let mut groups: Vec<&DemandGroup> = self.launch_queue.groups().collect();
         let rejected = self.offer_demand.rejected_roles();
         groups.retain(|group| !rejected.contains_key(&group.demand.key.role));
@@ -33,13 +56,19 @@ impl ChronosScheduler {
         let groups = take_fairly(groups, MAX_REQUESTS, |group| {
             self.directory.team_of_role(&group.demand.key.role)
         });
-        let workloads = groups.iter().flat_map(|it| self.workload_requests(it));
-        let workloads = take_fairly(
+        let workloads = groups.iter().flat_map(|group| {
+            let ranking = Ranking {
+                placement: self.placement_of(&group.demand),
+                scorer: self.scorer,
+            };
+            let is_shortlisted = shortlisted.contains(&&group.demand.key.role);
+            self.workload_requests(group, is_shortlisted.then_some(ranking))
+        });
+        take_fairly(
             workloads.collect(),
             MAX_REQUESTS,
             |workload: &WorkloadRequest| self.directory.team_of_role(&workload.demand.role),
-        );
-        self.output.calls.extend(self.requests.state(workloads));
+        )
     }
 
     fn held_agent(&self, group: &DemandGroup) -> Option<&String> {
@@ -48,7 +77,11 @@ impl ChronosScheduler {
     }
 
     /// Returns a workload for each `priority` in a group, highest first. Only the first has the hold.
-    fn workload_requests(&self, group: &DemandGroup) -> Vec<WorkloadRequest> {
+    fn workload_requests(
+        &self,
+        group: &DemandGroup,
+        shortlist: Option<Ranking>,
+    ) -> Vec<WorkloadRequest> {
         let first = group.lanes.values().find_map(BTreeSet::first);
         let Some(job) = first.and_then(|(_, run)| self.state.jobs.get(&run.job)) else {
             return Vec::new();
@@ -82,6 +115,7 @@ impl ChronosScheduler {
                 networks: group.demand.resources.networks.clone(),
                 held: held.take(),
                 priority: priority.into(),
+                shortlist,
                 ..WorkloadRequest::default()
             });
         workloads.take(MAX_REQUESTS).collect()

@@ -140,7 +140,9 @@ impl ChronosScheduler {
             id: id.clone().map(|value| wire::FrameworkId { value }),
             ..framework_info(settings)
         });
-        self.output.calls.extend(calls);
+        self.output.calls.extend(calls.updates);
+        self.request_shortlists(&calls.new_demand);
+        self.output.calls.extend(calls.revive);
         self.emit_request();
     }
 }

@@ -1,7 +1,7 @@
 //! Handles task status updates.
 
 use super::ChronosScheduler;
-use crate::runs::{RunState, TaskUsage};
+use crate::runs::{Run, RunState, TaskUsage};
 use tepui_framework_machine::{
     call,
     task_outcome::TaskOutcome,
@@ -41,7 +41,9 @@ impl ChronosScheduler {
             self.mark_dirty(run.id.clone());
             return;
         }
-        let mut run = (**run).clone();
+        let Some(mut run) = self.settle_chunk(Run::clone(run), status) else {
+            return;
+        };
         let job = self.state.jobs.get(&run.id.job);
         if outcome == TaskOutcome::Failed
             && job.is_some()

@@ -25,12 +25,16 @@ impl LaunchQueue {
 
     /// Returns the apps of `role` that have launchable instances.
     pub fn apps(&self, role: &str) -> Vec<PathId> {
-        let waiters = self.0.get(role).into_iter().flatten();
-        let apps = waiters.filter_map(|it| match it {
+        let apps = self.waiters(role).filter_map(|it| match it {
             OfferWaiter::Launch(app) => Some(app.clone()),
             OfferWaiter::Release(_) => None,
         });
         apps.collect()
+    }
+
+    /// Returns everything that waits for offers in `role`.
+    pub fn waiters(&self, role: &str) -> impl Iterator<Item = &OfferWaiter> {
+        self.0.get(role).into_iter().flatten()
     }
 
     pub fn insert(&mut self, role: &str, waiter: OfferWaiter) {

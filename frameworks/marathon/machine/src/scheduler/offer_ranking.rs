@@ -7,7 +7,7 @@ use std::{
     collections::{BTreeMap, BinaryHeap},
     sync::Arc,
 };
-use tepui_framework_machine::placement::Score;
+use tepui_workload::placement::Score;
 
 /// Up to this many offers that a constraint rejected are tried again after every launch.
 const MAX_RECONSIDERED: usize = 32;

@@ -44,7 +44,7 @@ impl OrphanedReservations {
     }
 
     /// Returns the instances that hold a copy, each with the instance that has the original.
-    fn copies(&self) -> impl Iterator<Item = (&InstanceId, InstanceId)> {
+    pub(super) fn copies(&self) -> impl Iterator<Item = (&InstanceId, InstanceId)> {
         self.0.values().flatten().filter_map(|(id, orphan)| {
             let (original, _) = InstanceId::from_task_id(orphan.record.copy_of.as_ref()?)?;
             Some((id, original))

@@ -15,11 +15,8 @@ use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
 };
-use tepui_framework_machine::{
-    offer_matching::{MismatchReason, OfferMatch, ResourceRequirements},
-    placement::Candidate,
-};
-use tepui_workload::{constraint::ConstraintTracker, room::Room};
+use tepui_framework_machine::offer_matching::{MismatchReason, OfferMatch, ResourceRequirements};
+use tepui_workload::{constraint::ConstraintTracker, placement::Candidate, room::Room};
 
 /// Lower limit for the number of instances allowed per offer when `--max_instances_per_offer` is
 /// not set. This is Marathon's default.

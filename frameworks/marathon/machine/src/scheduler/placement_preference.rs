@@ -3,7 +3,8 @@
 use super::{MarathonScheduler, app_state::AppTarget, timers::SchedulerTimer};
 use crate::{App, Instance, instance::Condition};
 use std::time::Duration;
-use tepui_framework_machine::{offer_matching::OfferRemainder, placement::BETTER_OFFER_WAIT};
+use tepui_framework_machine::offer_matching::OfferRemainder;
+use tepui_workload::placement::BETTER_OFFER_WAIT;
 
 /// How long the last instance waits for another agent than the one that has all the others.
 const SECOND_AGENT_WAIT: Duration = Duration::from_secs(3);

@@ -7,13 +7,12 @@ use imbl::OrdMap;
 use prost::Message;
 use std::collections::BTreeSet;
 use std::{sync::Arc, time::Duration};
-use tepui_framework_machine::placement::Scorer;
 use tepui_framework_machine::{Timestamp, call};
 use tepui_model::time::Instant;
 use tepui_model::wire::{
     self, FrameworkInfo, framework_info::Capability, scheduler::call::reconcile,
 };
-use tepui_workload::scheduler::SchedulerKind;
+use tepui_workload::{placement::Scorer, scheduler::SchedulerKind};
 
 /// Maximum number of tasks in one RECONCILE call.
 const MAX_TASKS_PER_RECONCILE: usize = 1000;
@@ -149,7 +148,9 @@ impl MarathonScheduler {
             id: id.clone().map(|value| wire::FrameworkId { value }),
             ..framework_info(settings)
         });
-        self.out.calls.extend(calls);
+        self.out.calls.extend(calls.updates);
+        self.request_shortlists(&calls.new_demand);
+        self.out.calls.extend(calls.revive);
         self.emit_request();
     }
 }

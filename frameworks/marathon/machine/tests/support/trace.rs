@@ -16,6 +16,7 @@ use tepui_model::{
         scheduler::{Call, call},
     },
 };
+use tepui_workload::request::workload_json;
 
 /// Replaces UUIDs with numbers, assigned in order of first appearance.
 pub struct IdShortener {
@@ -117,7 +118,10 @@ fn format_call(call: &Call) -> String {
         }
         call::Type::Request => {
             let requests = &call.request.as_ref().expect("REQUEST has a body").requests;
-            format!("REQUEST workloads={}", requests.len())
+            let mut workloads = requests.iter().filter_map(workload_json);
+            let has_shortlist = workloads.any(|json| json.contains(r#""shortlist":"#));
+            let shortlist = if has_shortlist { " shortlist" } else { "" };
+            format!("REQUEST workloads={}{shortlist}", requests.len())
         }
         call::Type::Suppress => {
             let suppress = call.suppress.as_ref().expect("SUPPRESS has a body");

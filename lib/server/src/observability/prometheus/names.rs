@@ -378,6 +378,22 @@ pub(super) const MAPPINGS: &[MetricMapping] = &[
         ),
     ),
     (
+        "master/offer_shortlists",
+        metric(
+            Counter,
+            "tepui_master_offer_shortlists_total",
+            "Times that a role was offered only the best agents for its requests.",
+        ),
+    ),
+    (
+        "master/offer_shortlists_widened",
+        metric(
+            Counter,
+            "tepui_master_offer_shortlists_widened_total",
+            "Shortlists that did not serve the requests, so that all agents were offered.",
+        ),
+    ),
+    (
         "master/outstanding_offers",
         metric(Gauge, "tepui_master_offers", "Outstanding offers."),
     ),

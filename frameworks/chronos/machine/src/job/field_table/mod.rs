@@ -208,6 +208,8 @@ const ARRAY: Type = Object(&[
         .doc("Maximum number of a run's tasks at a time, from 1 to 10,000."),
     field("maxFailures", Integer).if_omitted("10,000")
         .doc("The run stops when more indexes than this have failed. From 0 to 10,000."),
+    field("chunk", Text).if_omitted("`off`").one_of(&["auto", "off"])
+        .doc("With `auto`, one task runs [several short indexes](../run/arrays.md#short-indexes) in turn."),
 ]);
 
 #[rustfmt::skip]

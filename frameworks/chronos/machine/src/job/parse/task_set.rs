@@ -1,13 +1,13 @@
 //! Parses `array` and `gang`.
 
 use super::fields::FieldReader;
-use crate::job::{Job, JobArray, JobGang, JobNetworkMode};
+use crate::job::{Chunking, Job, JobArray, JobGang, JobNetworkMode};
 use serde_json::Value;
 use std::{collections::BTreeMap, sync::Arc};
 use tepui_framework_machine::gang::MAX_MEMBERS;
 
 pub(super) fn parse_array(fields: &mut FieldReader<'_, '_>) -> Option<JobArray> {
-    let known = ["count", "parameters", "parallelism", "maxFailures"];
+    let known = ["count", "parameters", "parallelism", "maxFailures", "chunk"];
     fields.object_with_subfield("array", &known, |fields| {
         let sets = fields.strict_items("parameters").iter().enumerate();
         let parameters = Vec::from_iter(sets.map(|(index, set)| {
@@ -27,6 +27,9 @@ pub(super) fn parse_array(fields: &mut FieldReader<'_, '_>) -> Option<JobArray> 
             parameters: Arc::new(parameters),
             parallelism: fields.strict_integer("parallelism", 1..=JobArray::MAX_PARALLELISM),
             max_failures: fields.strict_integer("maxFailures", 0..=JobArray::MAX_FAILURES),
+            chunk: fields
+                .strict_keyword("chunk", &[("auto", Some(Chunking::Auto)), ("off", None)])
+                .flatten(),
         }
     })
 }
@@ -76,11 +79,22 @@ pub(super) fn parse_gang(fields: &mut FieldReader<'_, '_>) -> Option<JobGang> {
 /// Rejects the fields that do not go together with `array` or `gang`.
 pub(super) fn validate(fields: &mut FieldReader<'_, '_>, job: &Job) {
     let (is_array, is_gang) = (job.array.is_some(), job.gang.is_some());
+    let has_template = job.files.iter().any(|file| file.template);
     for (field, other, conflicts) in [
         ("gang", "array", is_gang && is_array),
         ("gang", "executor", is_gang && !job.executor.is_empty()),
         ("gang", "async", is_gang && job.reported),
         ("array", "async", is_array && job.reported),
+        (
+            "array.chunk",
+            "executor",
+            job.has_chunks() && !job.executor.is_empty(),
+        ),
+        (
+            "array.chunk",
+            "a template in files",
+            job.has_chunks() && has_template,
+        ),
     ] {
         if conflicts {
             fields.reject(

@@ -47,7 +47,7 @@ pub(super) fn prepare(task: &mut TaskInfo, launch: &RunLaunch<'_>, submission: &
     (command.shell, command.value) = (Some(false), Some(format!("/bin/{shell}")));
     command.arguments = start.map(str::to_owned).into();
     command.arguments.extend_from_slice(arguments);
-    for (name, value) in slurm_variables(launch, submission) {
+    for (name, value) in slurm_variables(launch, submission, launch.index) {
         set_variable(task, name, value);
     }
     let own = [
@@ -65,9 +65,13 @@ pub(super) fn prepare(task: &mut TaskInfo, launch: &RunLaunch<'_>, submission: &
     container.volumes.extend(sent.chain(own).flatten());
 }
 
-fn slurm_variables(launch: &RunLaunch<'_>, submission: &Submission) -> Vec<(&'static str, String)> {
+pub(super) fn slurm_variables(
+    launch: &RunLaunch<'_>,
+    submission: &Submission,
+    index: Option<u32>,
+) -> Vec<(&'static str, String)> {
     let job = launch.job;
-    let index = launch.index.filter(|_| job.array.is_some());
+    let index = index.filter(|_| job.array.is_some());
     let identity = Identity {
         submission,
         index: index.and_then(|index| Some((index, submission.number_of(index)?))),

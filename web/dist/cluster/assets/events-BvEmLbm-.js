@@ -1,1 +1,0 @@
-import{z as e}from"./index-CeaV17SR.js";import{Events as n}from"./events-BzR28Bhp.js";import{t}from"./preact-CnNZJIE-.js";function r(){return t(`div`,{class:`page full`,children:[t(e,{title:`Events`}),t(n,{})]})}export{r as default};
