@@ -7,6 +7,7 @@ use std::{
     process::Command,
 };
 use tepui_cli_connection::Context;
+use tepui_scheduler_api::Credentials;
 use tepui_test_support::server::{daemon_command, scheduler_command};
 
 pub(crate) use tepui_test_support::{
@@ -162,9 +163,7 @@ async fn start_scheduler(
         flags.push(format!("--tls_ca_file={}", tls.authorities().display()));
     }
     if let Some(credentials) = &masters.credentials {
-        // The directory is private to this run.
-        let secret_file = dir.join("secret");
-        std::fs::write(&secret_file, &credentials.secret)?;
+        let secret_file = write_secret(dir, credentials)?;
         flags.push(format!(
             "--mesos_authentication_principal={}",
             credentials.principal
@@ -176,6 +175,13 @@ async fn start_scheduler(
     }
     let mut command = scheduler_command(name, &masters.master, address.port(), &flags)?;
     start(&mut command, dir, address).await
+}
+
+/// Writes a secret into a directory that is private to this run, and returns the file.
+pub(crate) fn write_secret(dir: &Path, credentials: &Credentials) -> Result<PathBuf> {
+    let file = dir.join("secret");
+    std::fs::write(&file, &credentials.secret)?;
+    Ok(file)
 }
 
 /// Starts a program that gets SIGTERM first when it is dropped, and waits until it listens.

@@ -47,7 +47,7 @@ pub(crate) async fn enable(masters: &mut Context) -> Result<Credentials> {
         api.request("POST", "/tepui/v1/teams/update", &[], &it)
             .await
     };
-    let grants = json!({ACCOUNT: {"components": ["agent", "scheduler"]}});
+    let grants = json!({ACCOUNT: {"components": ["agent", "scheduler", "dns"]}});
     while let Err(error) = change(json!({"enable": {"grants": grants}})).await {
         anyhow::ensure!(started_at.elapsed() < ELECTION_TIMEOUT, error);
         tokio::time::sleep(Duration::from_millis(50)).await;

@@ -1,14 +1,20 @@
 //! Host baselines for the allocator workloads, used as the denominators of ratios.
 
-use crate::harness::measurement::{Measurement, time_call};
+use crate::harness::{
+    measurement::{Measurement, time_call},
+    random::WorkloadRng,
+};
 use std::{
     cmp::{Ordering, Reverse},
     collections::BinaryHeap,
     hint::black_box,
+    sync::Arc,
 };
 
 /// Metric name of the minimal DRF loop.
 pub(crate) const BARE_LOOP: &str = "bare loop";
+/// Metric name of that loop with the duties of a real round.
+pub(crate) const DUTIFUL_LOOP: &str = "loop with records and offers";
 /// Metric name of the memory copy.
 pub(crate) const MEMCPY: &str = "memcpy";
 
@@ -39,7 +45,7 @@ impl Ord for DominantShare {
 /// For each agent, the framework with the smallest dominant share is popped from a binary heap,
 /// allocated the whole agent, and pushed back. There are no roles, filters, named resources, agent
 /// ordering or responses, so no correct allocator can be faster. Copying the same arrays is
-/// measured as a second baseline.
+/// measured as a second baseline, and [`DutifulRound`] as a third.
 pub(crate) fn measure(measure: &mut Measurement, agents: u64, frameworks: u64) {
     measure.begin_phase(BARE_LOOP, SAMPLES);
     let mut random = measure.random(1);
@@ -54,12 +60,17 @@ pub(crate) fn measure(measure: &mut Measurement, agents: u64, frameworks: u64) {
         let (cost, ()) = time_call(|| black_box(&mut copy).copy_from_slice(black_box(&free)));
         measure.record_per_call(MEMCPY, cost, 1);
         measure.record_count(MEMCPY, "bytes", std::mem::size_of_val(&free[..]) as f64);
+        let mut round = DutifulRound::new(agents, frameworks as usize, &mut random);
+        let (cost, offers) = time_call(|| round.allocate(&mut random));
+        measure.record_per_call(DUTIFUL_LOOP, cost, 1);
+        drop(black_box(offers));
         if !measure.finish_step() {
             break;
         }
     }
     measure.mark_as_baseline(BARE_LOOP);
     measure.mark_as_baseline(MEMCPY);
+    measure.mark_as_baseline(DUTIFUL_LOOP);
 }
 
 fn allocate_drf(free: &[[f64; 3]], frameworks: usize) -> u64 {
@@ -92,4 +103,79 @@ fn allocate_drf(free: &[[f64; 3]], frameworks: usize) -> u64 {
     }
     black_box(allocations);
     operations
+}
+
+/// The size of an agent in [`DutifulRound`].
+const AGENT_TOTAL: [f64; 3] = [24.0, 4096.0, 4096.0];
+
+struct AgentRecord {
+    free: [f64; 3],
+    id: Arc<[u8; 48]>,
+    resources: Arc<[u8; 624]>,
+    /// One bit for each framework, modulo 1,024.
+    refusals: [u64; 16],
+}
+
+/// What an offer shares with the records: the agent's ID and resources, and the framework's ID.
+type Offer = (Arc<[u8; 48]>, Arc<[u8; 624]>, Arc<[u8; 48]>);
+
+/// The bare loop with what every real round must also do: amounts and holdings vary, agents come in a
+/// shuffled order, each has a record and filters, and the result is a list of offers.
+struct DutifulRound {
+    agents: Vec<AgentRecord>,
+    frameworks: Vec<Arc<[u8; 48]>>,
+    held: Vec<[f64; 3]>,
+}
+
+impl DutifulRound {
+    fn new(agents: u64, frameworks: usize, random: &mut WorkloadRng) -> DutifulRound {
+        let mut held = vec![[0.0; 3]; frameworks];
+        let agents = (0..agents as usize).map(|index| {
+            let used =
+                [1 + random.below(22), 32 + random.below(3968), 0].map(|amount| amount as f64);
+            if let Some(held) = held.get_mut(index % frameworks.max(1)) {
+                *held = std::array::from_fn(|kind| held[kind] + used[kind]);
+            }
+            AgentRecord {
+                free: std::array::from_fn(|kind| AGENT_TOTAL[kind] - used[kind]),
+                id: Arc::new([0; 48]),
+                resources: Arc::new([0; 624]),
+                refusals: black_box([0; 16]),
+            }
+        });
+        DutifulRound {
+            agents: agents.collect(),
+            frameworks: (0..frameworks).map(|_| Arc::new([0; 48])).collect(),
+            held,
+        }
+    }
+
+    fn allocate(&mut self, random: &mut WorkloadRng) -> Vec<Offer> {
+        let total = AGENT_TOTAL.map(|amount| amount * self.agents.len() as f64);
+        let share = |held: &[f64; 3]| {
+            DominantShare((0..3).fold(0.0, |share, kind| f64::max(share, held[kind] / total[kind])))
+        };
+        let shares = self.held.iter().map(share).zip(0_usize..);
+        let mut heap: BinaryHeap<_> = shares.map(Reverse).collect();
+        let mut order = Vec::from_iter(0..self.agents.len());
+        for last in (1..order.len()).rev() {
+            order.swap(last, random.below(last as u64 + 1) as usize);
+        }
+        let mut offers = Vec::with_capacity(order.len());
+        for agent in order.into_iter().map(|index| &self.agents[index]) {
+            let Some(mut top) = heap.peek_mut() else {
+                break;
+            };
+            let framework = top.0.1;
+            if agent.refusals[framework / 64 % 16] >> (framework % 64) & 1 == 1 {
+                continue;
+            }
+            let id = self.frameworks[framework].clone();
+            offers.push((agent.id.clone(), agent.resources.clone(), id));
+            let held = &mut self.held[framework];
+            *held = std::array::from_fn(|kind| held[kind] + agent.free[kind]);
+            top.0.0 = share(held);
+        }
+        offers
+    }
 }

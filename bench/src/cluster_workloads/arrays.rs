@@ -25,28 +25,33 @@ use anyhow::{Context as _, Result, ensure};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::{
+    ffi::OsStr,
+    path::Path,
     process::Command,
     time::{Duration, Instant},
 };
 
-const PARTS: [&str; 3] = ["million", "slurm", "gang"];
+const PARTS: [&str; 4] = ["million", "slurm", "hyperqueue", "gang"];
 const ACCEPT: &str = "a million indexes accepted";
 const ACCEPT_ONE: &str = "a job of one task accepted";
 const MEMORY: &str = "memory of a million waiting indexes";
 const ARRAY: &str = "an array of real tasks";
 const SLURM: &str = "the same array on Slurm";
+const CHUNKED: &str = "a long array in chunks";
+const UNCHUNKED: &str = "the long array without chunks";
+const HYPERQUEUE: &str = "the long array on HyperQueue";
 const GANG: &str = "room to a running gang";
 const UNGANGED: &str = "room to as many independent tasks";
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(super) static WORKLOAD: Workload = Workload {
     name: "arrays",
-    description: "job runs with many tasks: a million waiting indexes, real tasks beside Slurm, and \
-         a gang that waits for room",
+    description: "job runs with many tasks: a million waiting indexes, real tasks beside Slurm and \
+         HyperQueue, and a gang that waits for room",
     parameters: &[
         text(
             "parts",
-            "comma-separated: million, slurm, gang (default all)",
+            "comma-separated: million, slurm, hyperqueue, gang (default all)",
         ),
         number(
             "tasks",
@@ -55,7 +60,20 @@ pub(super) static WORKLOAD: Workload = Workload {
             1_024,
             "tasks of the array and of the gang",
         ),
-        number("slots", 32, 1, 1_024, "real tasks at a time (slurm)"),
+        number(
+            "indexes",
+            10_000,
+            1,
+            100_000,
+            "indexes of the long array (hyperqueue)",
+        ),
+        number(
+            "slots",
+            32,
+            1,
+            1_024,
+            "real tasks at a time (slurm, hyperqueue)",
+        ),
         cluster::agents(5_000),
         MASTERS,
         MASTER,
@@ -66,6 +84,7 @@ pub(super) static WORKLOAD: Workload = Workload {
     goals: &[
         goal(ACCEPT, Median, 1.0, 0.1),
         goal(ARRAY, MedianRatio(SLURM), 0.1, 0.1),
+        goal(CHUNKED, MedianRatio(HYPERQUEUE), 1.0 / 1.5, 1.0 / 1.5),
         goal(GANG, Median, 1.0, 1.0),
     ],
     estimate_memory: |values| cluster::estimate_memory(values, 10 * values.number("agents")),
@@ -81,6 +100,7 @@ async fn run(measure: &mut Measurement) -> Result<()> {
     parts::run(measure, &selected, async |measure, part| match part {
         "million" => million(measure).await,
         "slurm" => beside_slurm(measure).await,
+        "hyperqueue" => beside_hyperqueue(measure).await,
         _ => gang(measure).await,
     })
     .await
@@ -140,7 +160,7 @@ async fn beside_slurm(measure: &mut Measurement) -> Result<()> {
     measure.begin_phase(ARRAY, measure.repeats);
     for _ in 0..measure.repeats {
         let masters = measure.number("masters") as usize;
-        measure.record_duration(ARRAY, real_array(masters, tasks, slots).await?);
+        measure.record_duration(ARRAY, real_array(masters, tasks, slots, "off").await?);
         measure.record_duration(SLURM, slurm_array(tasks, slots)?);
         if !measure.finish_step() {
             break;
@@ -150,7 +170,25 @@ async fn beside_slurm(measure: &mut Measurement) -> Result<()> {
     Ok(())
 }
 
-async fn real_array(masters: usize, tasks: u64, slots: u64) -> Result<Duration> {
+async fn beside_hyperqueue(measure: &mut Measurement) -> Result<()> {
+    let python = find_program("python3")?;
+    let (indexes, slots) = (measure.number("indexes"), measure.number("slots"));
+    let masters = measure.number("masters") as usize;
+    measure.begin_phase(CHUNKED, measure.repeats);
+    for _ in 0..measure.repeats {
+        measure.record_duration(HYPERQUEUE, hyperqueue_array(&python, indexes, slots)?);
+        for (metric, chunk) in [(CHUNKED, "auto"), (UNCHUNKED, "off")] {
+            measure.record_duration(metric, real_array(masters, indexes, slots, chunk).await?);
+        }
+        if !measure.finish_step() {
+            break;
+        }
+    }
+    measure.mark_as_baseline(HYPERQUEUE);
+    Ok(())
+}
+
+async fn real_array(masters: usize, tasks: u64, slots: u64, chunk: &str) -> Result<Duration> {
     let dir = tempfile::tempdir()?;
     let masters = LocalMasters::start(dir.path(), masters).await?;
     let context = cluster::local_context(masters.addresses());
@@ -161,33 +199,46 @@ async fn real_array(masters: usize, tasks: u64, slots: u64) -> Result<Duration> 
     let (client, mut start) = (schedulers.leader(), Instant::now());
     // The first run waits for the agent.
     for (name, count) in [("first", 1), ("array", tasks)] {
+        let mut job = job(name, "array", count, 1.0);
+        job["array"]["chunk"] = chunk.into();
         start = Instant::now();
-        client.post(job(name, "array", count, 1.0)).await?;
+        client.post(job).await?;
         await_status(&client, name, "succeeded").await?;
     }
     Ok(start.elapsed())
 }
 
 fn slurm_array(tasks: u64, slots: u64) -> Result<Duration> {
+    let args = [tasks.to_string(), slots.to_string()];
+    time_peer(include_str!("slurm-array.sh"), args).context("Slurm, which needs root, failed")
+}
+
+fn hyperqueue_array(python: &Path, tasks: u64, slots: u64) -> Result<Duration> {
+    let script =
+        r#"ip link set lo up && ip address add 127.0.0.2/8 dev lo && hostname localhost && "$@""#;
+    let program = include_str!("hyperqueue_array.py");
+    let (tasks, slots) = (tasks.to_string(), slots.to_string());
+    let args = [python.as_os_str()].into_iter();
+    let args = args.chain(["-c", program, &tasks, &slots].map(OsStr::new));
+    time_peer(script, args)
+        .context("HyperQueue, which needs root and `pip install hyperqueue`, failed")
+}
+
+/// Runs a shell script that prints nanoseconds. It gets an empty directory and namespaces of its own,
+/// whose end stops its daemons.
+fn time_peer(script: &str, args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Result<Duration> {
     let dir = tempfile::tempdir()?;
     let output = Command::new("timeout")
         .args(
             "--signal=KILL 280 unshare --net --uts --pid --kill-child --mount-proc sh -c"
                 .split(' '),
         )
-        .args([
-            include_str!("slurm-array.sh"),
-            "sh",
-            &tasks.to_string(),
-            &slots.to_string(),
-        ])
+        .args([script, "sh"])
+        .args(args)
         .current_dir(dir.path())
         .output()?;
     let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(
-        output.status.success(),
-        "Slurm, which needs root, failed: {errors}"
-    );
+    ensure!(output.status.success(), "{errors}");
     Ok(Duration::from_nanos(
         str::from_utf8(&output.stdout)?.trim().parse()?,
     ))

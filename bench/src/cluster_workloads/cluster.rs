@@ -15,7 +15,7 @@ use crate::{
     noop_agent::{AgentProfile, ConnectionPool, NoopAgent, NoopAgentCounters, TaskServers},
     teams,
 };
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use std::{
     net::SocketAddr,
     sync::{Arc, atomic::Ordering},
@@ -229,6 +229,21 @@ impl BenchCluster {
     /// Returns how many tasks have reached TASK_RUNNING on the no-op agents.
     pub(super) fn started_tasks(&self) -> u64 {
         self.counters.running.load(Ordering::Relaxed)
+    }
+
+    /// Returns how often a leader has confirmed the attachment of a no-op agent.
+    pub(super) fn attachments(&self) -> u64 {
+        self.counters.attached.load(Ordering::Relaxed)
+    }
+
+    /// Kills the leading master, and returns the addresses of the others.
+    pub(super) async fn kill_leader(&mut self) -> Result<Vec<SocketAddr>> {
+        let leader = http_client::find_leader(&self.addresses).await?;
+        let masters = self.local_masters.as_mut();
+        masters.context("the masters are external")?.kill(leader);
+        let mut others = self.addresses.clone();
+        others.remove(leader);
+        Ok(others)
     }
 
     /// Returns the first task that was launched on a no-op agent.

@@ -5,6 +5,7 @@ use super::{
     client::FrameworkClient as Framework,
     cluster::{self, BenchCluster, MASTER, MASTERS, TRANSPORT},
     load,
+    marathon::token_client,
 };
 use crate::{
     cluster::{ServerProcess, start_chronos},
@@ -254,14 +255,10 @@ pub(super) struct ChronosPair {
 
 impl ChronosPair {
     pub(super) async fn start(masters: &Context) -> Result<ChronosPair> {
-        tepui_tls::install_crypto();
         let temp_dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
         let mut schedulers = ChronosPair {
             processes: Vec::new(),
-            client: reqwest::Client::builder()
-                .tcp_nodelay(true)
-                .tls_certs_only([])
-                .build()?,
+            client: token_client(None)?,
             _temp_dir: temp_dir,
         };
         for _ in 0..2 {
@@ -287,6 +284,12 @@ pub(super) struct ChronosBenchClient {
 }
 
 impl ChronosBenchClient {
+    /// Returns a client that acts with a team's token.
+    pub(super) fn with_token(self, token: &str) -> Result<ChronosBenchClient> {
+        let http = token_client(Some(token))?;
+        Ok(ChronosBenchClient { http, ..self })
+    }
+
     pub(super) async fn request(
         &self,
         method: Method,

@@ -188,7 +188,7 @@ pub(super) fn task_bytes() -> usize {
 }
 
 /// Maximum number of launched tasks whose TASK_RUNNING has not been read yet.
-const MAX_PENDING_TASKS: u64 = 10_000;
+pub(super) const MAX_PENDING_TASKS: u64 = 10_000;
 
 /// Returns the template of a task that outlives the run.
 pub(super) fn long_running_task() -> v1::TaskInfo {
@@ -250,7 +250,7 @@ pub(super) async fn fill_agents(
             FrameworkEvent::Offers(offers) => {
                 let (to_fill, to_decline): (Vec<_>, Vec<_>) = offers
                     .into_iter()
-                    .partition(|it| is_from_first_agents(it, agents));
+                    .partition(|offer| agent_index(offer).is_some_and(|index| index < agents));
                 let to_decline: Vec<v1::OfferId> = to_decline.into_iter().map(|it| it.id).collect();
                 if !to_decline.is_empty() {
                     client.calls.decline(to_decline, 1e6).await?;
@@ -275,14 +275,9 @@ pub(super) async fn fill_agents(
     Ok(client)
 }
 
-/// Returns whether the index in the offer's host name is below `agents`.
-fn is_from_first_agents(offer: &v1::Offer, agents: u64) -> bool {
-    let number = offer
-        .hostname
-        .rsplit('-')
-        .next()
-        .and_then(|it| it.parse::<u64>().ok());
-    number.is_some_and(|it| it < agents)
+/// Returns the index of a no-op agent, which is in its host name.
+pub(super) fn agent_index(offer: &v1::Offer) -> Option<u64> {
+    offer.hostname.rsplit('-').next()?.parse().ok()
 }
 
 /// Reads events and declines offers, so that the master does not treat the subscription as stalled.

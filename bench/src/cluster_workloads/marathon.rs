@@ -10,6 +10,17 @@ use std::time::{Duration, Instant};
 /// Timeout for every wait for `tepui-marathon`.
 pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// Returns an HTTP client for a scheduler, which sends the token if there is one.
+pub(super) fn token_client(token: Option<&str>) -> Result<reqwest::Client> {
+    tepui_tls::install_crypto();
+    let mut headers = header::HeaderMap::new();
+    if let Some(token) = token {
+        headers.insert(header::AUTHORIZATION, format!("Bearer {token}").parse()?);
+    }
+    let builder = reqwest::Client::builder().default_headers(headers);
+    Ok(builder.tcp_nodelay(true).tls_certs_only([]).build()?)
+}
+
 /// HTTP client for one `tepui-marathon` process.
 pub(super) struct MarathonBenchClient {
     http: reqwest::Client,
@@ -25,18 +36,7 @@ impl MarathonBenchClient {
         process: &ServerProcess,
         token: Option<&str>,
     ) -> Result<MarathonBenchClient> {
-        tepui_tls::install_crypto();
-        let bearer = token.map(|it| format!("Bearer {it}").parse()).transpose()?;
-        let http = reqwest::Client::builder()
-            .default_headers(
-                bearer
-                    .map(|it| (header::AUTHORIZATION, it))
-                    .into_iter()
-                    .collect(),
-            )
-            .tcp_nodelay(true)
-            .tls_certs_only([])
-            .build()?;
+        let http = token_client(token)?;
         let url = format!("http://{}", process.address);
         Ok(MarathonBenchClient { http, url })
     }

@@ -17,6 +17,7 @@ mod docker_instances;
 mod docker_launch;
 mod elasticity;
 mod external;
+mod full_cluster;
 mod growth;
 mod hostile;
 mod http_framework;
@@ -66,6 +67,7 @@ pub(crate) static ALL: &[&Workload] = &[
     &hostile::WORKLOAD,
     &services::WORKLOAD,
     &scale::WORKLOAD,
+    &full_cluster::WORKLOAD,
     &trace::WORKLOAD,
     &jobs::WORKLOAD,
     &arrays::WORKLOAD,

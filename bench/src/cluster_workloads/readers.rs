@@ -308,7 +308,10 @@ async fn run(measure: &mut Measurement) -> Result<()> {
 }
 
 /// Times the first page of each list, as the web UI requests it on opening.
-async fn measure_first_pages(measure: &mut Measurement, leader: SocketAddr) -> Result<()> {
+pub(super) async fn measure_first_pages(
+    measure: &mut Measurement,
+    leader: SocketAddr,
+) -> Result<()> {
     for (list, metric) in LISTS {
         let started_at = Instant::now();
         let path = format!("/tepui/v1/list/{list}");

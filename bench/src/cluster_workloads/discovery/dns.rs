@@ -40,7 +40,7 @@ fn app_name(app: &str) -> String {
 }
 
 /// Returns the addresses of an app.
-pub(super) async fn resolve(server: SocketAddr, app: &str) -> Result<Vec<IpAddr>> {
+pub(crate) async fn resolve(server: SocketAddr, app: &str) -> Result<Vec<IpAddr>> {
     let socket = tokio::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     socket
         .send_to(&encode_query(&app_name(app))?, server)

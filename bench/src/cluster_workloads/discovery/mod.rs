@@ -8,6 +8,8 @@ mod services;
 mod upgrade;
 mod vip;
 
+pub(super) use dns::resolve;
+pub(super) use programs::DnsServer;
 pub(crate) use upgrade::{WebAppOptions, run_web_app};
 
 use super::{

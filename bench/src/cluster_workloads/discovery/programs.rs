@@ -2,7 +2,7 @@
 
 use super::wait_for;
 use crate::{
-    cluster::{ServerProcess, binary_path, free_address, start_program},
+    cluster::{ServerProcess, binary_path, free_address, start_program, write_secret},
     cluster_workloads::external::{find_program, http_client},
 };
 use anyhow::Result;
@@ -20,21 +20,26 @@ fn tepui_flags(command: &str, masters: &Context, flags: &[String]) -> Vec<String
 }
 
 /// `tepui dns`, without forwarding.
-pub(super) struct DnsServer {
-    pub(super) process: ServerProcess,
+pub(crate) struct DnsServer {
+    pub(crate) process: ServerProcess,
     pub(super) http_address: SocketAddr,
 }
 
 impl DnsServer {
-    pub(super) async fn start(dir: &Path, masters: &Context) -> Result<DnsServer> {
+    pub(crate) async fn start(dir: &Path, masters: &Context) -> Result<DnsServer> {
         let (address, http_address) = (free_address()?, free_address()?);
-        let flags = [
+        let mut flags = vec![
             format!("--listen={}", address.ip()),
             format!("--port={}", address.port()),
             format!("--http_port={}", http_address.port()),
             "--resolvers=none".to_owned(),
             format!("--work_dir={}", dir.join("dns").display()),
         ];
+        if let Some(credentials) = &masters.credentials {
+            let secret_file = write_secret(dir, credentials)?;
+            flags.push(format!("--principal={}", credentials.principal));
+            flags.push(format!("--secret_file={}", secret_file.display()));
+        }
         let flags = tepui_flags("dns", masters, &flags);
         let process = start_program(&binary_path("tepui")?, dir, address, &flags).await?;
         Ok(DnsServer {

@@ -9,13 +9,11 @@ use tepui_autoscaler_machine::{
     Action, Agent, AgentState, Amounts, Autoscaler, Capacity, Config, Input, NODE_ATTRIBUTE,
     Observation, POOL_ATTRIBUTE, Pool,
 };
-use tepui_framework_machine::{
-    Instant, Now, Timestamp,
-    placement::{Candidate, Placement, Scorer},
-};
+use tepui_framework_machine::{Instant, Now, Timestamp};
 use tepui_workload::{
     constraint::AgentFields,
     demand::{DrainOutcome, WorkloadDemand},
+    placement::{Candidate, Placement, Scorer},
     room::Room,
 };
 
