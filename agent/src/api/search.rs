@@ -114,7 +114,9 @@ fn list_runs(latest: ExecutorRun) -> Vec<(ExecutorRun, Value)> {
     let mut runs: Vec<_> = runs
         .into_iter()
         .filter_map(|run| {
-            let metadata = std::fs::metadata(&run.sandbox).ok()?;
+            // The task controls the path of an index's folder, which is two levels below its sandbox.
+            let depth = if run.index_record.is_some() { 2 } else { 0 };
+            let metadata = std::fs::metadata(run.sandbox.ancestors().nth(depth)?).ok()?;
             // Not every file system records creation times.
             let start_time = metadata.created().or_else(|_| metadata.modified()).ok()?;
             let start_time = start_time.duration_since(UNIX_EPOCH).ok()?.as_secs_f64();

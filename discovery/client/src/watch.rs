@@ -14,6 +14,8 @@ use tokio::{sync::watch, task::JoinHandle};
 const PATH: &str = "/tepui/v1/endpoints";
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(20);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// One master that has no leader can hide that the others refuse the method.
+const MAX_FAILED_POSTS: u32 = 10;
 
 /// The latest table: `None` before the first one, and the last known one while no master leads. A
 /// slow reader skips versions, and compares the table that it handled last with the current one.
@@ -120,12 +122,16 @@ pub(crate) struct TableCopy {
     table: Table,
     /// The [`KnownRows`] of `table`, kept for further attempts to connect.
     known_rows: Option<String>,
+    /// How often they were sent in vain.
+    failed_posts: u32,
 }
 
 impl TableCopy {
     pub fn new(table: Table) -> TableCopy {
-        let known_rows = None;
-        TableCopy { table, known_rows }
+        TableCopy {
+            table,
+            ..TableCopy::default()
+        }
     }
 
     /// Keeps the copy equal to a master's table, and calls `publish` with each version.
@@ -149,7 +155,7 @@ impl TableCopy {
                 "change" => self.table.apply(update),
                 _ => continue,
             }
-            self.known_rows = None;
+            (self.known_rows, self.failed_posts) = (None, 0);
             publish(&self.table);
         }
     }
@@ -163,7 +169,10 @@ impl TableCopy {
         if let Some(known_rows) = &self.known_rows {
             match api.stream_with_body(path, known_rows).await {
                 Ok(response) => return Ok(response),
-                Err(error @ Error::NoLeader(_)) => return Err(error.into()),
+                Err(error @ Error::NoLeader(_)) if self.failed_posts < MAX_FAILED_POSTS => {
+                    self.failed_posts += 1;
+                    return Err(error.into());
+                }
                 // An older master refuses the method, or closes the connection during the body.
                 Err(error) => tracing::debug!("asking for the whole endpoint table: {error}"),
             }

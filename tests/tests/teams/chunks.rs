@@ -123,3 +123,17 @@ fn the_processes_that_an_index_leaves_are_killed() -> Result<()> {
     define(&lab, "lab.sweep", chunked(command, 1))?;
     run(&lab, "lab.sweep").map(drop)
 }
+
+#[test]
+fn an_index_that_exceeds_its_memory_fails_alone_and_keeps_its_log() -> Result<()> {
+    let site = Site::start()?;
+    let (_, lab) = site.enable_teams()?;
+    let command = "echo log $TEPUI_TASK_INDEX; case $TEPUI_TASK_INDEX in 20) head -c 200M /dev/zero | tail | wc -c;; esac";
+    let mut job = chunked(command, 1);
+    job["mem"] = json!(32);
+    define(&lab, "lab.sweep", job)?;
+    lab.refused("job run lab.sweep --wait", "failed indexes: 20\n")?;
+    let logs = lab.run("job logs lab.sweep --index 20")?;
+    ensure!(logs.contains("log 20\n"), "{logs}");
+    Ok(())
+}

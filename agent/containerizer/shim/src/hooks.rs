@@ -10,10 +10,9 @@ use crate::{
 };
 use std::{
     ffi::{CStr, CString},
-    fs::File,
     io::{self, Read as _, Seek as _},
     os::{
-        fd::{AsRawFd as _, FromRawFd as _, OwnedFd},
+        fd::{AsRawFd as _, OwnedFd},
         unix::process::CommandExt as _,
     },
     process::{Child, Command, ExitStatus},
@@ -62,7 +61,7 @@ impl<'a> Hook<'a> {
         let variables = self.env.iter().filter_map(|entry| entry.to_str().ok());
         command.env_clear();
         command.envs(variables.filter_map(|entry| entry.split_once('=')));
-        let mut output = create_memory_file()?;
+        let mut output = sys::memory_file(c"hook")?;
         command.stdout(output.try_clone()?);
         command.stderr(output.try_clone()?);
         let (host, bundle) = (host.0.try_clone()?, bundle.to_owned());
@@ -90,14 +89,6 @@ impl<'a> Hook<'a> {
         child.kill()?;
         child.wait()?;
         Err(io::Error::other(format!("it took more than {seconds} s")))
-    }
-}
-
-fn create_memory_file() -> io::Result<File> {
-    // SAFETY: the name is NUL-terminated, and the new descriptor has no other owner.
-    unsafe {
-        let fd = libc::syscall(libc::SYS_memfd_create, c"hook".as_ptr(), libc::MFD_CLOEXEC);
-        Ok(File::from_raw_fd(sys::check_errno(fd as libc::c_int)?))
     }
 }
 

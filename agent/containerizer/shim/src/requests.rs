@@ -5,10 +5,9 @@ use crate::{packets, sys, terminal};
 use libc::c_int;
 use std::{
     ffi::CStr,
-    fs::File,
     io::{self, Write as _},
     os::{
-        fd::{AsRawFd, FromRawFd, OwnedFd, RawFd},
+        fd::{AsRawFd, OwnedFd, RawFd},
         unix::net::UnixDatagram,
     },
 };
@@ -95,13 +94,7 @@ impl RequestServer<'_> {
 
     /// Returns a file in memory with the task's variables, in the format of `/proc/<pid>/environ`.
     fn environment_file(&self) -> io::Result<OwnedFd> {
-        // SAFETY: the name is NUL-terminated, and the new descriptor has no other owner.
-        let mut file = unsafe {
-            // glibc has a wrapper only since 2.27.
-            let name = c"environment".as_ptr();
-            let fd = libc::syscall(libc::SYS_memfd_create, name, libc::MFD_CLOEXEC);
-            File::from_raw_fd(sys::check_errno(fd as libc::c_int)?)
-        };
+        let mut file = sys::memory_file(c"environment")?;
         for variable in self.environment {
             file.write_all(variable.to_bytes_with_nul())?;
         }

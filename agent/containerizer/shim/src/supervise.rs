@@ -2,7 +2,7 @@
 
 use crate::{
     child::{self, StdioFds},
-    chunk::{self, Journal},
+    chunk::{self, ChunkFiles},
     interleave_index::TaskOutput,
     logs::RotatingLog,
     pid_range,
@@ -116,7 +116,7 @@ fn launch_and_supervise(
     };
     reply(&format!("started {}\n{}", task.pid, task.state));
     let status = supervisor.supervise();
-    supervisor.finish(status);
+    supervisor.finish(status, task.chunk_files.as_ref());
     Ok(())
 }
 
@@ -129,6 +129,7 @@ struct LaunchedTask {
     stdin: Option<OwnedFd>,
     socket: Option<UnixDatagram>,
     output: TaskOutput,
+    chunk_files: Option<ChunkFiles>,
 }
 
 /// Opens `stdout` and `stderr` in the sandbox.
@@ -179,13 +180,10 @@ fn launch(
     if spec.pid_namespace {
         pid_range::choose_next_pid(shim_pid);
     }
-    let journal = spec
-        .chunk
-        .as_ref()
-        .map(|chunk| Journal::create(container_dir.fd.as_raw_fd(), chunk));
-    let journal = journal
+    let chunk_files = (spec.chunk.as_ref())
+        .map(|chunk| ChunkFiles::create(spec, container_dir.fd.as_raw_fd(), chunk))
         .transpose()
-        .map_err(|error| format!("cannot create the chunk file: {error}"))?;
+        .map_err(|error| format!("cannot create the files of the chunk: {error}"))?;
     let parent = sys::getpid();
     // Runs in the child, and reports to `read_launch_report` in the parent.
     let child_main = |in_cgroups: bool| {
@@ -203,10 +201,10 @@ fn launch(
                 let _ = sys::write(report_writer.as_raw_fd(), state.as_bytes());
                 match (
                     child::prepare_task(spec, &stdio, None, Some(parent)),
-                    spec.chunk.as_ref().zip(journal.as_ref()),
+                    spec.chunk.as_ref().zip(chunk_files.as_ref()),
                 ) {
                     (Err(failure), _) => failure,
-                    (Ok(()), Some((chunk, journal))) => return chunk::run(spec, chunk, journal),
+                    (Ok(()), Some((chunk, files))) => return chunk::run(spec, chunk, files),
                     (Ok(()), None) => child::exec_program(spec, &spec.env),
                 }
             }
@@ -234,7 +232,10 @@ fn launch(
             // SAFETY: exits the child without running the parent's exit handlers.
             Some(0) => unsafe { libc::_exit(child_main(true)) },
             Some(pid) => Ok(pid),
-            None if child::runs_as_root(spec) && spec.seccomp.is_none() && journal.is_none() => {
+            None if child::runs_as_root(spec)
+                && spec.seccomp.is_none()
+                && chunk_files.is_none() =>
+            {
                 let argument_count = spec.args.len().max(spec.direct_argv.len());
                 sys::vfork_spawn(argument_count, &mut || child_main(false))
             }
@@ -274,6 +275,7 @@ fn launch(
         stdin,
         socket,
         output,
+        chunk_files,
     })
 }
 
@@ -484,11 +486,15 @@ impl TaskSupervisor<'_> {
 
     /// Cleans up after the task: kills its remaining processes, drains its output, and writes the
     /// `exit` file.
-    fn finish(mut self, status: c_int) {
+    fn finish(mut self, status: c_int, chunk_files: Option<&ChunkFiles>) {
         self.tree.kill_and_reap_all(self.signals.as_raw_fd());
         // All of the task's processes are dead, so the pipes hold all remaining output. If the task
         // passed a pipe to an outside process, that process's later output is dropped.
         self.copy_output([MAX_DRAIN_CHUNKS; 2], true);
+        let held = chunk_files.and_then(|files| files.held.writes().ok());
+        for write in held.unwrap_or_default() {
+            self.output.write(write.stream, &write.data, true);
+        }
         let (max_rss_bytes, cpu_ms) = sys::children_usage();
         let content = format!(
             "version=1\nstatus={status}\nkilled={}\ncompletion={}\nfinished_ms={}\n\

@@ -130,6 +130,16 @@ pub fn close_fds_from(first: RawFd) {
     }
 }
 
+/// Creates a file in memory.
+pub fn memory_file(name: &CStr) -> io::Result<std::fs::File> {
+    // SAFETY: the name is NUL-terminated, and the new descriptor has no other owner.
+    unsafe {
+        // glibc has a wrapper only since 2.27.
+        let fd = libc::syscall(libc::SYS_memfd_create, name.as_ptr(), libc::MFD_CLOEXEC);
+        Ok(std::fs::File::from_raw_fd(check_errno(fd as c_int)?))
+    }
+}
+
 /// Sets an option of this process that takes a number.
 pub fn set_option(option: c_int, value: libc::c_ulong) -> io::Result<()> {
     // SAFETY: the callers' options take no pointers.

@@ -270,9 +270,14 @@ impl Cgroup {
         }
     }
 
-    /// Adds the v1 `cpuset` cgroup, which a task inherits from its agent, to the result of
-    /// [`mounted_dirs`](Self::mounted_dirs). A JVM that lacks it ignores its memory limit too.
-    pub fn add_inherited_dirs(&self, hierarchy: &Path, dirs: &mut BTreeMap<PathBuf, PathBuf>) {
+    /// Adds the v1 `cpuset` cgroup to the result of [`mounted_dirs`](Self::mounted_dirs): the task's `own`,
+    /// or else the one that it inherits from its agent. A JVM that lacks it ignores its memory limit too.
+    pub fn add_cpuset_dir(
+        &self,
+        hierarchy: &Path,
+        own: Option<&Path>,
+        dirs: &mut BTreeMap<PathBuf, PathBuf>,
+    ) {
         let (Cgroup::V1(_), Ok(mount_point)) = (self, hierarchy.join("cpuset").canonicalize())
         else {
             return;
@@ -280,8 +285,11 @@ impl Cgroup {
         if dirs.values().any(|shown| *shown == mount_point) {
             return;
         }
-        let own = std::fs::read_to_string("/proc/self/cpuset").unwrap_or_default();
-        let dir = mount_point.join(own.trim().trim_start_matches('/'));
+        let inherited = || {
+            let path = std::fs::read_to_string("/proc/self/cpuset").unwrap_or_default();
+            mount_point.join(path.trim().trim_start_matches('/'))
+        };
+        let dir = own.map_or_else(inherited, Path::to_owned);
         // In a container, the mount may already be the agent's cgroup.
         let dir = Some(dir).filter(|dir| dir.is_dir());
         dirs.insert(dir.unwrap_or_else(|| mount_point.clone()), mount_point);

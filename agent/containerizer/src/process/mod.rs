@@ -305,9 +305,10 @@ impl ProcessLauncher {
                 && (image.is_some() || !volumes::mounts_sys(spec))
             {
                 let mut dirs = group.mounted_dirs(hierarchy);
-                if image.is_some() {
-                    group.add_inherited_dirs(hierarchy, &mut dirs);
-                }
+                let join_file = (self.hardware_groups.as_ref())
+                    .and_then(|own| own.cpuset_join_file(&spec.container_id));
+                let own_cpuset = join_file.as_ref().and_then(|file| file.parent());
+                group.add_cpuset_dir(hierarchy, own_cpuset, &mut dirs);
                 for (dir, mount_point) in dirs {
                     out.put("cgroup_view", dir).put("to", mount_point);
                 }

@@ -154,6 +154,21 @@ fn the_masters_word_that_a_chunk_has_ended_does_not_replace_its_report() {
 }
 
 #[test]
+fn a_chunk_whose_report_never_comes_runs_again() {
+    let harness = &mut start_chunk_of_eight();
+    let task = harness.tasks_of("sweep").remove(0);
+    harness.cluster.tasks.get_mut(&task).unwrap().state = TaskFinished;
+    harness
+        .cluster
+        .report_task(&task, Some(Reason::Reconciliation));
+    harness.deliver_updates();
+    harness.advance(harness.settings.unreachable_timeout + Duration::from_secs(10));
+    harness.launch_pending();
+    assert_ne!(harness.tasks_of("sweep"), [task]);
+    assert_eq!(*indexes(harness).start(), 7);
+}
+
+#[test]
 fn a_chunk_carries_the_parameters_and_ends_where_their_names_change() {
     let sets = json!([{}, {"A": 1, "B": 0}, {"A": 2, "B": 0}, {"A": 3, "B": 0}, {"A": 4}]);
     let harness = &mut start(json!({"parameters": sets}));

@@ -47,7 +47,14 @@ impl Machine {
         for role in roles {
             let client = (framework_id.clone(), role.clone());
             let demands = self.demands.take_shortlisted(framework_id, role);
-            let Some(shortlist) = self.best_agents(&client, &demands) else {
+            // A stream of new work must not keep the other agents from work that still waits.
+            let unserved = self
+                .shortlists
+                .get(&client)
+                .filter(|earlier| earlier.waiting > 0);
+            let expires_at =
+                unserved.map_or(self.now + SHORTLIST_TIME, |earlier| earlier.expires_at);
+            let Some(shortlist) = self.best_agents(&client, &demands, expires_at) else {
                 self.end_shortlist(&client);
                 continue;
             };
@@ -60,7 +67,12 @@ impl Machine {
 
     /// Returns `None` if a shortlist is of no use, or if one of the workloads fits nowhere: its scheduler
     /// needs all offers to say why, and to choose an agent to hold.
-    fn best_agents(&self, (framework_id, role): &Client, demands: &[Demand]) -> Option<Shortlist> {
+    fn best_agents(
+        &self,
+        (framework_id, role): &Client,
+        demands: &[Demand],
+        expires_at: Instant,
+    ) -> Option<Shortlist> {
         let counts = || demands.iter().map(|demand| u64::from(demand.count));
         let size = self.config.shortlist_size;
         if self.agents.len() <= 2 * size || !fits_shortlist(counts()) {
@@ -88,7 +100,7 @@ impl Machine {
             passed_over: free.len() - chosen.len(),
             agents: chosen.into_iter().cloned().collect(),
             waiting,
-            expires_at: self.now + SHORTLIST_TIME,
+            expires_at,
         })
     }
 

@@ -1,6 +1,6 @@
 //! Runs one index of a chunk, and holds its output back until it is known whose log that is.
 
-use super::{Chunk, Journal};
+use super::{Chunk, ChunkFiles, held_output::HeldOutput};
 use crate::{
     child, process_tree,
     protocol::ShimSpec,
@@ -13,8 +13,6 @@ use std::{
     os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd},
 };
 
-/// An index that writes more is the last of its chunk.
-const MAX_HELD_BYTES: usize = 256 << 10;
 const READ_BYTES: usize = 16 << 10;
 /// Limits what is read after an index has ended, since a process that it has left may write on.
 const MAX_FINAL_READS: usize = 4096;
@@ -22,20 +20,12 @@ const MAX_FINAL_READS: usize = 4096;
 const KILL_ROUNDS: u32 = 50;
 const KILL_PAUSE_MS: c_int = 5;
 
-/// What an index has written, in order. Stream 0 is stdout, and 1 is stderr.
-#[derive(Default)]
-pub struct HeldOutput {
-    pub writes: Vec<(usize, Vec<u8>)>,
-    bytes: usize,
-}
-
-impl HeldOutput {
-    /// Makes it the task's output.
-    pub fn pass_on(self) {
-        for (stream, data) in self.writes {
-            write_to_task(stream, &data);
-        }
+/// Makes the held output the task's.
+pub fn pass_on(held: &HeldOutput) -> io::Result<()> {
+    for write in held.writes()? {
+        write_to_task(write.stream, &write.data);
     }
+    held.clear()
 }
 
 fn write_to_task(stream: usize, mut data: &[u8]) {
@@ -45,8 +35,8 @@ fn write_to_task(stream: usize, mut data: &[u8]) {
 }
 
 pub enum IndexEnd {
-    /// It has succeeded quickly, and none of its processes is left.
-    Succeeded(HeldOutput),
+    /// It has succeeded quickly, and none of its processes is left. Its output is still held.
+    Succeeded,
     /// It is the last, and has ended with this wait status. Its output is the task's.
     Last(c_int),
 }
@@ -65,6 +55,14 @@ impl Signals {
             let fd = sys::check_errno(libc::signalfd(-1, &all, flags))?;
             Ok(Signals(OwnedFd::from_raw_fd(fd)))
         }
+    }
+
+    /// Returns the next pending signal that was sent to the task.
+    pub fn next_for_task(&self) -> Option<c_int> {
+        let pending = std::iter::from_fn(|| sys::next_signal(self.0.as_raw_fd()));
+        pending
+            .map(|(signal, _)| signal)
+            .find(|signal| *signal != libc::SIGCHLD)
     }
 }
 
@@ -87,18 +85,17 @@ pub fn end_like(status: c_int) -> c_int {
 }
 
 struct RunningIndex<'a> {
-    journal: &'a Journal,
+    files: &'a ChunkFiles,
     /// `None` after their end.
     pipes: [Option<OwnedFd>; 2],
-    /// `None` once the index is the last.
-    held: Option<HeldOutput>,
+    is_last: bool,
 }
 
 impl RunningIndex<'_> {
     fn make_last(&mut self) -> io::Result<()> {
-        if let Some(held) = self.held.take() {
-            held.pass_on();
-            self.journal.close()?;
+        if !std::mem::replace(&mut self.is_last, true) {
+            pass_on(&self.files.held)?;
+            self.files.journal.close()?;
         }
         Ok(())
     }
@@ -115,15 +112,10 @@ impl RunningIndex<'_> {
                 return Ok(false);
             }
         };
-        match &mut self.held {
-            Some(held) => {
-                held.writes.push((stream, data.to_vec()));
-                held.bytes += data.len();
-                if held.bytes > MAX_HELD_BYTES {
-                    self.make_last()?;
-                }
-            }
-            None => write_to_task(stream, data),
+        if self.is_last {
+            write_to_task(stream, data);
+        } else if !self.files.held.add(stream, data)? {
+            self.make_last()?;
         }
         Ok(true)
     }
@@ -154,14 +146,14 @@ pub fn run(
     chunk: &Chunk<'_>,
     environment: &[&CStr],
     signals: &Signals,
-    journal: &Journal,
+    files: &ChunkFiles,
 ) -> io::Result<IndexEnd> {
     let long_at = sys::monotonic_ms() + chunk.long_index_ms;
     let (pid, pipes) = spawn(spec, environment)?;
     let mut index = RunningIndex {
-        journal,
+        files,
         pipes: pipes.map(Some),
-        held: Some(HeldOutput::default()),
+        is_last: false,
     };
     let status = 'running: loop {
         let [stdout, stderr] = index
@@ -173,9 +165,7 @@ pub fn run(
         if short_for == 0 {
             index.make_last()?;
         }
-        let timeout = c_int::try_from(short_for)
-            .ok()
-            .filter(|_| index.held.is_some());
+        let timeout = c_int::try_from(short_for).ok().filter(|_| !index.is_last);
         sys::poll(&mut ready, timeout.unwrap_or(-1));
         for stream in (0..2).filter(|stream| ready[*stream].revents != 0) {
             index.read(stream)?;
@@ -183,10 +173,8 @@ pub fn run(
         if ready[2].revents == 0 {
             continue;
         }
-        while let Some((signal, _)) = sys::next_signal(signals.0.as_raw_fd()) {
-            if signal != libc::SIGCHLD {
-                index.make_last()?;
-            }
+        while let Some(signal) = signals.next_for_task() {
+            index.make_last()?;
             // The shim sends any other signal to all processes.
             if spec.stop_signal == Some(signal) {
                 sys::kill(pid, signal);
@@ -199,7 +187,7 @@ pub fn run(
         }
     };
     // The shim ends what the last index has left, with the task's grace period.
-    if status != 0 || index.held.is_some() && !kill_leftovers() {
+    if status != 0 || files.has_oom_kill() || !index.is_last && !kill_leftovers() {
         index.make_last()?;
     }
     for stream in 0..2 {
@@ -209,9 +197,11 @@ pub fn run(
             }
         }
     }
-    Ok(index
-        .held
-        .map_or(IndexEnd::Last(status), IndexEnd::Succeeded))
+    Ok(if index.is_last {
+        IndexEnd::Last(status)
+    } else {
+        IndexEnd::Succeeded
+    })
 }
 
 /// Returns whether no process of the index is left.

@@ -4,7 +4,7 @@
 //! That covers the sandbox, and in an image the parts of the working directory that may be outputs. Volumes
 //! and other mounts are left alone.
 
-use super::{Chunk, index::HeldOutput};
+use super::{Chunk, held_output::Write};
 use crate::{cgroup_view::path, child::FileId, protocol::ShimSpec, supervise};
 use std::{
     collections::BTreeMap,
@@ -122,12 +122,7 @@ impl<'a> GivenFiles<'a> {
 
     /// Moves the logs and the new files of an index to its folder. Returns `false`, and moves nothing, if the
     /// index must be the last: it has changed a given file, or its folder cannot be written.
-    pub fn set_aside(
-        &self,
-        spec: &ShimSpec<'_>,
-        index: u32,
-        output: &HeldOutput,
-    ) -> io::Result<bool> {
+    pub fn set_aside(&self, spec: &ShimSpec<'_>, index: u32, output: &[Write]) -> io::Result<bool> {
         let Some(new_files) = self.new_files() else {
             return Ok(false);
         };
@@ -168,12 +163,12 @@ impl<'a> GivenFiles<'a> {
     }
 }
 
-fn write_logs(spec: &ShimSpec<'_>, folder: &Path, output: &HeldOutput) -> Option<()> {
+fn write_logs(spec: &ShimSpec<'_>, folder: &Path, output: &[Write]) -> Option<()> {
     fs::create_dir(folder).ok()?;
     let folder = File::open(folder).ok()?;
     let mut logs = supervise::open_logs(spec, folder.as_raw_fd()).ok()?;
-    for (stream, data) in &output.writes {
-        logs.write(*stream, data, true);
+    for write in output {
+        logs.write(write.stream, &write.data, true);
     }
     Some(())
 }

@@ -60,6 +60,12 @@ impl AvoidedAgents {
         failure.is_recent(now).then_some(failure)
     }
 
+    /// Returns whether a job avoids some agent.
+    pub fn has_any(&self, job: &JobName, now: Instant) -> bool {
+        let mut failures = self.0.get(job).into_iter().flat_map(BTreeMap::values);
+        failures.any(|failure| failure.is_recent(now))
+    }
+
     /// Forgets a job that was deleted.
     pub fn remove(&mut self, job: &JobName) {
         self.0.remove(job);

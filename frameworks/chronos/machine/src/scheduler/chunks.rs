@@ -8,11 +8,11 @@ use crate::{
     Job,
     runs::{Run, TaskSet},
 };
-use std::time::Duration;
+use std::{borrow::Cow, time::Duration};
 use tepui_framework_machine::{
     Timestamp,
     task_outcome::TaskOutcome,
-    wire::{TaskStatus, task_status::Reason},
+    wire::{TaskState, TaskStatus, task_status::Reason},
 };
 use tepui_workload::chunk::{ChunkReport, MAX_CHUNK_SIZE};
 
@@ -55,15 +55,26 @@ impl ChronosScheduler {
         (size > 1).then(|| last.min(first + size - 1))
     }
 
-    /// Applies what a status says about the chunk of a member. Returns the member that the task now belongs
-    /// to, or `None` if the status must be ignored.
-    pub(super) fn settle_chunk(&mut self, mut member: Run, status: &TaskStatus) -> Option<Run> {
-        let Some(first) = member.id.index else {
-            return Some(member);
-        };
-        if member.chunk_end.is_some() && is_end_without_details(status) {
-            return None;
+    /// Turns the end of a chunk without its report into TASK_UNREACHABLE. The agent's own update then
+    /// settles the chunk, and if the agent is lost, the wait for it ends as for any other task.
+    pub(super) fn await_chunk_report<'a>(&self, status: &'a TaskStatus) -> Cow<'a, TaskStatus> {
+        let member = self.runs_by_task.get(&status.task_id.value);
+        let member = member.and_then(|id| self.state.run(id));
+        let mut status = Cow::Borrowed(status);
+        if member.is_some_and(|member| member.chunk_end.is_some())
+            && is_end_without_details(&status)
+        {
+            status.to_mut().set_state(TaskState::TaskUnreachable);
         }
+        status
+    }
+
+    /// Applies what a status says about the chunk of a member. Returns the member that the task now belongs
+    /// to.
+    pub(super) fn settle_chunk(&mut self, mut member: Run, status: &TaskStatus) -> Run {
+        let Some(first) = member.id.index else {
+            return member;
+        };
         let report = ChunkReport::of(status).filter(|report| {
             let chunk = member.chunk_end.map(|last| first..=last);
             chunk.is_some_and(|chunk| chunk.contains(&report.index))
@@ -74,7 +85,7 @@ impl ChronosScheduler {
             self.adapt_chunk_size(&member, count, is_finished);
         }
         let Some(report) = report else {
-            return Some(member);
+            return member;
         };
         self.deadlines.remove(&member.id);
         if report.index != first {
@@ -88,7 +99,7 @@ impl ChronosScheduler {
         }
         self.return_rest_of_chunk(&mut member);
         self.put_member(member.clone());
-        Some(member)
+        member
     }
 
     /// Doubles the size after a task that has finished its `count` indexes quickly, and halves it after a

@@ -31,7 +31,7 @@ impl ChronosScheduler {
                 all.filter(|group| group.demand.key.role == **role)
             };
             fits_shortlist(groups().flat_map(|group| group.launches.values().copied()))
-                && groups().all(|group| group.demand.key.gang_size.is_none())
+                && groups().all(|group| self.is_freely_placed(group))
         };
         let shortlisted: Vec<&String> = roles.iter().filter(has_little_work).collect();
         if !shortlisted.is_empty() {
@@ -39,6 +39,13 @@ impl ChronosScheduler {
             let request = self.requests.state_early(workloads, self.now.monotonic);
             self.output.calls.push(request);
         }
+    }
+
+    /// Returns whether the master can tell the best agents for a group's runs.
+    fn is_freely_placed(&self, group: &DemandGroup) -> bool {
+        let mut runs = group.lanes.values().flatten();
+        group.demand.key.gang_size.is_none()
+            && !runs.any(|(_, run)| self.avoided_agents.has_any(&run.job, self.now.monotonic))
     }
 
     /// Returns the workloads, most urgent first. Those of the `shortlisted` roles ask for a shortlist.

@@ -19,6 +19,7 @@ impl ChronosScheduler {
         if task_id == super::clock_skew::CLOCK_QUERY {
             return self.handle_clock_reply(status);
         }
+        let status = &*self.await_chunk_report(status);
         let outcome = TaskOutcome::from_status(status);
         let is_unreachable = outcome == TaskOutcome::Unreachable;
         if outcome.is_terminal() || is_unreachable {
@@ -41,9 +42,7 @@ impl ChronosScheduler {
             self.mark_dirty(run.id.clone());
             return;
         }
-        let Some(mut run) = self.settle_chunk(Run::clone(run), status) else {
-            return;
-        };
+        let mut run = self.settle_chunk(Run::clone(run), status);
         let job = self.state.jobs.get(&run.id.job);
         if outcome == TaskOutcome::Failed
             && job.is_some()

@@ -84,6 +84,17 @@ impl MarathonScheduler {
         }
     }
 
+    /// Returns whether [`Self::agent_preference`] may avoid agents for reasons that the master does not know.
+    pub(super) fn avoids_agents(&self, app: &App) -> bool {
+        self.replacement_agent(&app.id).is_some()
+            || self.app_states.get(&app.id).is_some_and(|app_state| {
+                let mut avoided_until = app_state.avoided_agents.values();
+                avoided_until.any(|until| self.now.monotonic < *until)
+                    || matches!(app_state.target, AppTarget::Replace(_))
+                        && !app.constraints.is_empty()
+            })
+    }
+
     /// Has the app's next launches prefer other agents, if this task has failed early.
     pub(super) fn avoid_agent_of(&mut self, failed: &Instance) {
         let (now, app_state) = (self.now, self.app_states.get_mut(&failed.id.app));

@@ -47,10 +47,12 @@ impl MarathonScheduler {
             return None;
         };
         let (app_state, instances) = (self.app_states.get(id)?, self.state.instances.get(id)?);
+        let app = self.requesting_app(id)?;
         let is_free = instances.len() <= MAX_PLACED_INSTANCES
             && !app_state.is_daemon()
             && app_state.canary.is_none()
-            && !demand::needs_special_disk(self.requesting_app(id)?)
+            && !demand::needs_special_disk(app)
+            && !self.avoids_agents(app)
             && !self.moves.contains_key(id)
             && !self.has_open_reservation_change(id)
             && instances
