@@ -18,6 +18,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
+use tepui_agent_machine::disk_pressure::DiskSpace;
 use tepui_containerizer::Containerizer;
 use tokio::{
     sync::{mpsc, oneshot, watch},
@@ -73,11 +74,9 @@ impl DiskReclaimer {
             // The panic hook has already reported any panic; do not propagate it.
             let this = self.clone();
             let free_files = move || {
-                let mut dirs = this.monitored_dirs();
-                dirs.retain(|dir| {
-                    let was_full = full_dirs.contains(dir);
-                    disk_space(dir).is_some_and(|it| it.is_under_pressure(was_full))
-                });
+                let spaces = this.monitored_dirs().into_iter();
+                let spaces = spaces.filter_map(|dir| Some((disk_space(&dir)?, dir)));
+                let dirs = dirs_under_pressure(spaces.collect(), &full_dirs);
                 this.free_files();
                 dirs
             };
@@ -198,7 +197,44 @@ pub(super) fn monitored_dirs(containerizer: &Containerizer, work_dir: &Path) -> 
     dirs.into_iter().flatten().collect()
 }
 
+/// Returns the directories that cause the agent's disk pressure, given those that did before.
+fn dirs_under_pressure(mut spaces: Vec<(DiskSpace, PathBuf)>, before: &[PathBuf]) -> Vec<PathBuf> {
+    let is_full =
+        |(space, dir): &(DiskSpace, PathBuf)| space.is_under_pressure(before.contains(dir));
+    if spaces.iter().any(is_full) {
+        spaces.retain(is_full);
+    } else {
+        // Some space was freed before the first look, such as the agent's reserve, but not enough.
+        spaces.retain(|(space, _)| !space.has_room());
+    }
+    spaces.into_iter().map(|(_, dir)| dir).collect()
+}
+
 /// Returns whether the file system of `dir` is clear of pressure, or cannot be measured.
 pub(super) fn has_room(dir: &Path) -> bool {
     disk_space(dir).is_none_or(|it| it.has_room())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tepui_agent_machine::disk_pressure::DiskAmount;
+
+    fn under_pressure(free_percents: [u64; 2]) -> Vec<PathBuf> {
+        let spaces = free_percents.map(|free| {
+            let (total, free_space) = (DiskAmount::of_bytes(100), DiskAmount::of_bytes(free));
+            let space = DiskSpace {
+                total,
+                free: free_space,
+            };
+            (space, PathBuf::from(free.to_string()))
+        });
+        dirs_under_pressure(spaces.into(), &[])
+    }
+
+    #[test]
+    fn a_disk_that_has_partly_recovered_is_still_found() {
+        assert_eq!(under_pressure([5, 12]), [Path::new("5")]);
+        assert_eq!(under_pressure([50, 12]), [Path::new("12")]);
+    }
 }
