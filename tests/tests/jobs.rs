@@ -4,6 +4,7 @@
 mod arrays;
 mod dcos;
 mod queue;
+mod system_calls;
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};

@@ -104,6 +104,7 @@ const PATH_ACCESS_ALLOWLIST: &[(&str, &str)] = &[
         "agent/containerizer/src/containerizer/core_assignment.rs",
         "the runtime directory",
     ),
+    ("agent/containerizer/src/chunk.rs", "the runtime directory"),
     ("agent/containerizer/src/cores.rs", "/sys"),
     ("agent/containerizer/src/cgroups/hardware.rs", "cgroups"),
     (

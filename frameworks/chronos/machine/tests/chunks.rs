@@ -162,6 +162,7 @@ fn a_chunk_whose_report_never_comes_runs_again() {
         .cluster
         .report_task(&task, Some(Reason::Reconciliation));
     harness.deliver_updates();
+    harness.cluster.tasks.remove(&task);
     harness.advance(harness.settings.unreachable_timeout + Duration::from_secs(10));
     harness.launch_pending();
     assert_ne!(harness.tasks_of("sweep"), [task]);
