@@ -224,7 +224,7 @@ fn hyperqueue_array(python: &Path, tasks: u64, slots: u64) -> Result<Duration> {
         .context("HyperQueue, which needs root and `pip install hyperqueue`, failed")
 }
 
-/// Runs a shell script that prints nanoseconds. It gets an empty directory and namespaces of its own,
+/// Runs a shell script that ends by printing nanoseconds. It gets an empty directory and namespaces of its own,
 /// whose end stops its daemons.
 fn time_peer(script: &str, args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Result<Duration> {
     let dir = tempfile::tempdir()?;
@@ -239,9 +239,8 @@ fn time_peer(script: &str, args: impl IntoIterator<Item = impl AsRef<OsStr>>) ->
         .output()?;
     let errors = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{errors}");
-    Ok(Duration::from_nanos(
-        str::from_utf8(&output.stdout)?.trim().parse()?,
-    ))
+    let last_line = str::from_utf8(&output.stdout)?.lines().last();
+    Ok(Duration::from_nanos(last_line.unwrap_or_default().parse()?))
 }
 
 /// Every task takes a whole agent, and the cluster is full. Each run waits for the room of the one

@@ -81,13 +81,13 @@ async fn run(measure: &mut Measurement) -> Result<()> {
     let profile = AgentProfile::with_task_lifetime(TaskLifetime::Unlimited);
     let agents = measure.number("agents");
     let mut cluster = BenchCluster::start_sized(measure, agents, profile).await?;
-    let chronos = ChronosPair::start(&cluster.context).await?;
+    let token = cluster.team_token.clone().context("teams are off")?.secret;
+    let chronos = ChronosPair::start_with_token(&cluster.context, Some(&token)).await?;
     let marathon = start_marathon(dir.path(), &cluster.context, &[]).await?;
     let dns = DnsServer::start(dir.path(), &cluster.context).await?;
     let mut frameworks = fill_cluster(measure, &cluster).await?;
 
-    let token = cluster.team_token.clone().context("teams are off")?.secret;
-    let jobs = chronos.leader().with_token(&token)?;
+    let jobs = chronos.leader();
     let leader = cluster.addresses[find_leader(&cluster.addresses).await?];
     measure.begin_phase(JOB_START, measure.repeats);
     for round in 0..measure.repeats {

@@ -9,7 +9,7 @@ from hyperqueue.cluster import WorkerConfig  # type: ignore[import-not-found]
 
 
 def main(tasks: int, slots: int) -> None:
-    with LocalCluster(Path("server").absolute(), WorkerConfig(cores=slots)) as cluster:
+    with LocalCluster(str(Path.cwd()), WorkerConfig(cores=slots)) as cluster:
         client = cluster.client()
         # The first job waits for the worker.
         for count in (1, tasks):

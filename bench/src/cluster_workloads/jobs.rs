@@ -255,10 +255,18 @@ pub(super) struct ChronosPair {
 
 impl ChronosPair {
     pub(super) async fn start(masters: &Context) -> Result<ChronosPair> {
+        ChronosPair::start_with_token(masters, None).await
+    }
+
+    /// Starts the schedulers of a cluster with teams, for clients with this token.
+    pub(super) async fn start_with_token(
+        masters: &Context,
+        token: Option<&str>,
+    ) -> Result<ChronosPair> {
         let temp_dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir()?;
         let mut schedulers = ChronosPair {
             processes: Vec::new(),
-            client: token_client(None)?,
+            client: token_client(token)?,
             _temp_dir: temp_dir,
         };
         for _ in 0..2 {
@@ -284,12 +292,6 @@ pub(super) struct ChronosBenchClient {
 }
 
 impl ChronosBenchClient {
-    /// Returns a client that acts with a team's token.
-    pub(super) fn with_token(self, token: &str) -> Result<ChronosBenchClient> {
-        let http = token_client(Some(token))?;
-        Ok(ChronosBenchClient { http, ..self })
-    }
-
     pub(super) async fn request(
         &self,
         method: Method,
