@@ -238,6 +238,20 @@ fn instance_whose_volume_was_never_created_is_replaced() {
 }
 
 #[test]
+fn wait_for_a_volume_that_was_never_created_ignores_the_wall_clock() {
+    let world = &mut cluster();
+    world.cluster.agents.retain(|name, _| name == "a");
+    world.put_app("/dev/db", with(&database(), json!({"cmd": "serve"})), "");
+    world.advance(Duration::from_secs(6));
+    world.crash = Some(CrashPoint::BeforeSending);
+    assert!(world.send_offers());
+    run_for(world, 20);
+    world.now.wall.0 -= 18_000;
+    run_for(world, 20);
+    assert_eq!((instances_up(world).len(), volume_count(world)), (1, 1));
+}
+
+#[test]
 fn volume_that_was_never_created_keeps_no_node_from_the_autoscaler() {
     for (crash, expected) in [(Some(CrashPoint::BeforeSending), 0), (None, 1)] {
         let world = &mut cluster();

@@ -24,12 +24,15 @@ impl MarathonScheduler {
 
     /// Trusts an instance's state from now on, unless updates could not arrive in the meantime.
     pub(super) fn finish_catching_up(&mut self, id: InstanceId) {
-        let informed_at = self.subscribed_for(UPDATE_BACKLOG_TIME);
+        let informed_at = match self.unconfirmed_reservations.get(&id) {
+            Some(reported_at) => self.volumes_known_at(*reported_at),
+            None => self.subscribed_for(UPDATE_BACKLOG_TIME),
+        };
         if informed_at > self.now.monotonic {
             return self.timers.set(informed_at, SchedulerTimer::CaughtUp(id));
         }
         self.catching_up.remove(&id);
-        if self.unconfirmed_reservations.contains(&id) {
+        if self.unconfirmed_reservations.contains_key(&id) {
             self.request_offers_again(&id.app);
         }
         self.dirty_apps.insert(id.app);

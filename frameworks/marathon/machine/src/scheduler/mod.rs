@@ -166,8 +166,8 @@ pub struct MarathonScheduler {
     /// The recovered instances of which no agent has told this leader. The records may be from a
     /// backup, so their next task IDs may have been used already.
     inherited_instances: BTreeSet<InstanceId>,
-    /// The recovered instances whose volumes may not exist.
-    unconfirmed_reservations: BTreeSet<InstanceId>,
+    /// The recovered instances whose volumes may not exist, and when each was recovered or found missing.
+    unconfirmed_reservations: BTreeMap<InstanceId, Instant>,
     /// The recovered or adopted instances whose agents have only just begun to report.
     catching_up: BTreeSet<InstanceId>,
     /// The ports that tasks have given up in this leader term, by agent ID.

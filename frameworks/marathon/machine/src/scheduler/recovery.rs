@@ -125,7 +125,7 @@ pub(super) fn recover(
             .map(|it| it.id.clone())
             .collect(),
         state,
-        unconfirmed_reservations: BTreeSet::new(),
+        unconfirmed_reservations: BTreeMap::new(),
         catching_up: BTreeSet::new(),
         blocked: Default::default(),
         moves: BTreeMap::new(),
@@ -363,8 +363,7 @@ impl MarathonScheduler {
     fn resume_instance(&mut self, instance: &Instance) {
         self.track_restore(instance);
         if instance.is_reservation_unconfirmed() {
-            self.unconfirmed_reservations.insert(instance.id.clone());
-            self.start_catching_up(&instance.id);
+            self.await_volumes(&instance.id);
         }
         if instance.condition.is_unreachable() {
             let timer = SchedulerTimer::Unreachable(instance.id.clone());

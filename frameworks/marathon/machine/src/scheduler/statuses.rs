@@ -314,7 +314,8 @@ impl MarathonScheduler {
         // A task can be refused after its volumes were created. New ones for each attempt would pile up.
         let is_refusal = condition == Condition::Error || status.uuid.is_some();
         if is_refusal && after.is_reservation_unconfirmed() && !is_refused {
-            self.unconfirmed_reservations.insert(id.clone());
+            self.unconfirmed_reservations
+                .insert(id.clone(), self.now.monotonic);
         }
         if after.goal == Goal::Decommissioned {
             self.expunge_instance(id);
@@ -322,9 +323,9 @@ impl MarathonScheduler {
             self.decommission_without_release(after);
         } else if after.is_reservation_unconfirmed()
             && !is_refused
-            && self.unconfirmed_reservations.contains(id)
+            && self.unconfirmed_reservations.contains_key(id)
         {
-            self.start_catching_up(id);
+            self.await_volumes(id);
         } else if after.is_reservation_unconfirmed() || is_refused && after.reservation.is_some() {
             self.set_goal(id, Goal::Decommissioned);
         } else if after.goal == Goal::Running && after.app.daemon {
