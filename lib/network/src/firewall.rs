@@ -290,11 +290,22 @@ impl Rules {
         saved.lines().filter(is_own).map(str::to_owned).collect()
     }
 
-    /// Returns the jumps on which `saved` is silent. `iptables-save` omits a table that has a rule
-    /// which only `nft` can show.
+    /// Returns whether the output of `iptables-save` has every jump and as many rules as each chain
+    /// should. It prints rules in its own words, so they cannot be compared.
+    pub fn are_complete_in(&self, saved: &str) -> bool {
+        let mut shown = self.0.iter().filter(|chain| !hides(saved, chain.table));
+        shown.all(|chain| {
+            let prefix = format!("-A {} ", chain.name);
+            let rules = saved.lines().filter(|line| line.starts_with(&prefix));
+            let has_jump = |parent| saved.contains(&format!("-A {parent} -j {}\n", chain.name));
+            rules.count() == chain.rules.len()
+                && (chain.rules.is_empty() || chain.parents.iter().all(has_jump))
+        })
+    }
+
+    /// Returns the jumps on which `saved` is silent.
     pub fn hidden_jumps(&self, saved: &str) -> Vec<Jump<'_>> {
-        let is_hidden = |table| saved.contains(&format!("Table `{table}' is incompatible"));
-        let chains = self.0.iter().filter(|chain| is_hidden(chain.table));
+        let chains = self.0.iter().filter(|chain| hides(saved, chain.table));
         let jumps = chains.flat_map(|chain| {
             chain.parents.iter().map(|parent| Jump {
                 table: chain.table,
@@ -320,6 +331,11 @@ impl Rules {
         });
         scripts.concat()
     }
+}
+
+/// `iptables-save` omits a table that has a rule which only `nft` can show.
+fn hides(saved: &str, table: &str) -> bool {
+    saved.contains(&format!("Table `{table}' is incompatible"))
 }
 
 fn table_script(table: &str, chains: &[&Chain], installed: &[String]) -> String {

@@ -174,6 +174,18 @@ fn masters_that_never_had_a_network_change_only_the_dns_servers() {
 }
 
 #[test]
+fn rules_are_incomplete_after_any_part_of_a_flush() {
+    let rules = firewall::Rules::of_dns_relays();
+    let saved = rules.script(&[]);
+    assert!(rules.are_complete_in(&saved));
+    for lost in saved.lines().filter(|line| line.starts_with("-A")) {
+        assert!(!rules.are_complete_in(&saved.replace(lost, "")), "{lost}");
+    }
+    assert!(rules.are_complete_in("# Table `filter' is incompatible, use 'nft' tool.\n"));
+    assert!(rules.removed().are_complete_in(""));
+}
+
+#[test]
 fn jumps_are_looked_up_in_a_table_that_iptables_save_omits() {
     let rules = firewall::Rules::of_networks(&[], &table(), &Host::default());
     assert!(rules.hidden_jumps("*filter\nCOMMIT\n").is_empty());

@@ -15,23 +15,30 @@ impl Firewall {
     /// Replaces the rules for the same purpose. The caller holds the host's lock.
     pub async fn write(&mut self, rules: Rules) -> Result<(), String> {
         let purpose = rules.purpose().to_owned();
-        let installed = read_installed(&rules).await?;
+        let installed = read_installed(&rules, &save().await?).await;
         let current = (rules, installed);
         if self.written.get(&purpose) != Some(&current) {
             let (rules, installed) = current;
             let script = rules.script(&installed);
             run("iptables-restore", &["--noflush", "--wait"], &script).await?;
-            let installed = read_installed(&rules).await?;
-            self.written.insert(purpose, (rules, installed));
+            let saved = save().await?;
+            // After a flush during the write, what is left must not pass for the rules.
+            if rules.are_complete_in(&saved) {
+                let installed = read_installed(&rules, &saved).await;
+                self.written.insert(purpose, (rules, installed));
+            }
         }
         Ok(())
     }
 }
 
-async fn read_installed(rules: &Rules) -> Result<Vec<String>, String> {
-    let saved = run("iptables-save", &[], "").await?;
-    let mut installed = rules.installed(&saved);
-    for jump in rules.hidden_jumps(&saved) {
+async fn save() -> Result<String, String> {
+    run("iptables-save", &[], "").await
+}
+
+async fn read_installed(rules: &Rules, saved: &str) -> Vec<String> {
+    let mut installed = rules.installed(saved);
+    for jump in rules.hidden_jumps(saved) {
         let check = [
             "--wait",
             "-t",
@@ -45,5 +52,5 @@ async fn read_installed(rules: &Rules) -> Result<Vec<String>, String> {
             installed.push(jump.saved_form());
         }
     }
-    Ok(installed)
+    installed
 }
