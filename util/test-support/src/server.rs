@@ -26,6 +26,10 @@ pub fn daemon_command(
         .arg(format!("--work_dir={}", work_dir.display()))
         .arg(format!("--ip={}", address.ip()))
         .arg(format!("--port={}", address.port()));
+    if name == "tepui-agent" {
+        // On a disk that is nine tenths full, sandboxes would be deleted before a test reads them.
+        command.env("TEPUI_GC_DISK_HEADROOM", "0");
+    }
     Ok(command)
 }
 
