@@ -13,8 +13,8 @@ use std::{
 
 /// Metric name of the minimal DRF loop.
 pub(crate) const BARE_LOOP: &str = "bare loop";
-/// Metric name of that loop with the duties of a real round.
-pub(crate) const DUTIFUL_LOOP: &str = "loop with records and offers";
+/// Metric name of that loop when it also keeps records and builds offers.
+pub(crate) const LOOP_WITH_OFFERS: &str = "loop with records and offers";
 /// Metric name of the memory copy.
 pub(crate) const MEMCPY: &str = "memcpy";
 
@@ -45,7 +45,7 @@ impl Ord for DominantShare {
 /// For each agent, the framework with the smallest dominant share is popped from a binary heap,
 /// allocated the whole agent, and pushed back. There are no roles, filters, named resources, agent
 /// ordering or responses, so no correct allocator can be faster. Copying the same arrays is
-/// measured as a second baseline, and [`DutifulRound`] as a third.
+/// measured as a second baseline, and [`RoundWithOffers`] as a third.
 pub(crate) fn measure(measure: &mut Measurement, agents: u64, frameworks: u64) {
     measure.begin_phase(BARE_LOOP, SAMPLES);
     let mut random = measure.random(1);
@@ -60,9 +60,9 @@ pub(crate) fn measure(measure: &mut Measurement, agents: u64, frameworks: u64) {
         let (cost, ()) = time_call(|| black_box(&mut copy).copy_from_slice(black_box(&free)));
         measure.record_per_call(MEMCPY, cost, 1);
         measure.record_count(MEMCPY, "bytes", std::mem::size_of_val(&free[..]) as f64);
-        let mut round = DutifulRound::new(agents, frameworks as usize, &mut random);
+        let mut round = RoundWithOffers::new(agents, frameworks as usize, &mut random);
         let (cost, offers) = time_call(|| round.allocate(&mut random));
-        measure.record_per_call(DUTIFUL_LOOP, cost, 1);
+        measure.record_per_call(LOOP_WITH_OFFERS, cost, 1);
         drop(black_box(offers));
         if !measure.finish_step() {
             break;
@@ -70,7 +70,7 @@ pub(crate) fn measure(measure: &mut Measurement, agents: u64, frameworks: u64) {
     }
     measure.mark_as_baseline(BARE_LOOP);
     measure.mark_as_baseline(MEMCPY);
-    measure.mark_as_baseline(DUTIFUL_LOOP);
+    measure.mark_as_baseline(LOOP_WITH_OFFERS);
 }
 
 fn allocate_drf(free: &[[f64; 3]], frameworks: usize) -> u64 {
@@ -105,7 +105,7 @@ fn allocate_drf(free: &[[f64; 3]], frameworks: usize) -> u64 {
     operations
 }
 
-/// The size of an agent in [`DutifulRound`].
+/// The size of an agent in [`RoundWithOffers`].
 const AGENT_TOTAL: [f64; 3] = [24.0, 4096.0, 4096.0];
 
 struct AgentRecord {
@@ -121,14 +121,14 @@ type Offer = (Arc<[u8; 48]>, Arc<[u8; 624]>, Arc<[u8; 48]>);
 
 /// The bare loop with what every real round must also do: amounts and holdings vary, agents come in a
 /// shuffled order, each has a record and filters, and the result is a list of offers.
-struct DutifulRound {
+struct RoundWithOffers {
     agents: Vec<AgentRecord>,
     frameworks: Vec<Arc<[u8; 48]>>,
     held: Vec<[f64; 3]>,
 }
 
-impl DutifulRound {
-    fn new(agents: u64, frameworks: usize, random: &mut WorkloadRng) -> DutifulRound {
+impl RoundWithOffers {
+    fn new(agents: u64, frameworks: usize, random: &mut WorkloadRng) -> RoundWithOffers {
         let mut held = vec![[0.0; 3]; frameworks];
         let agents = (0..agents as usize).map(|index| {
             let used =
@@ -143,7 +143,7 @@ impl DutifulRound {
                 refusals: black_box([0; 16]),
             }
         });
-        DutifulRound {
+        RoundWithOffers {
             agents: agents.collect(),
             frameworks: (0..frameworks).map(|_| Arc::new([0; 48])).collect(),
             held,

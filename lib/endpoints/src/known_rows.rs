@@ -19,7 +19,7 @@ const DIGITS: usize = 16;
 /// The hashes of a client's agents, services and tasks, in that order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownRows {
-    /// Chosen by the client, so that nobody can write two rows with the same hash.
+    /// Chosen by the client, so that a user cannot craft two rows with the same hash.
     salt: u64,
     hashes: Vec<u64>,
 }

@@ -137,7 +137,8 @@ pub(crate) async fn handle(
         body,
     } = request;
     let param = |name| query_param(parts.uri.query(), name);
-    let is_watch = wants_event_stream(&parts) || param("watch").is_some_and(|it| it == "true");
+    let is_watch =
+        wants_event_stream(&parts) || param("watch").is_some_and(|value| value == "true");
     let known_rows = if parts.method == Method::POST && is_watch && subpath.is_empty() {
         let body = body::read(&parts.headers, body).await?;
         let parsed = String::from_utf8_lossy(&body).parse::<KnownRows>();

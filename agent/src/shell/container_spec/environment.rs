@@ -57,7 +57,7 @@ pub(super) fn build_environment(
         add("MESOS_EXECUTOR_ID", launch.executor_id.clone());
         let grace = launch.task.kill_policy.as_ref();
         let grace = grace.filter(|_| launch.is_executor);
-        let grace = grace.and_then(|it| duration_from_wire(it.grace_period.as_ref()?));
+        let grace = grace.and_then(|policy| duration_from_wire(policy.grace_period.as_ref()?));
         add(
             "MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD",
             format_duration(grace.unwrap_or(context.kill_grace)),
@@ -85,7 +85,9 @@ pub(super) fn build_environment(
             add(name, value.clone());
         }
     }
-    let role = resources.iter().find_map(|it| it.allocation_role.as_ref());
+    let role = resources
+        .iter()
+        .find_map(|resource| resource.allocation_role.as_ref());
     if let Some(role) = role {
         add("MESOS_ALLOCATION_ROLE", role.to_string());
     }

@@ -48,12 +48,14 @@ pub(super) fn list(request: &ApiRequest<'_>) -> HandlerResult {
         let members = with_status(status).filter_map(|it| it.id.index);
         indexes.insert(status.to_owned(), members.map(|it| (it, it)).collect());
     }
-    let members = known_members().filter(|it| {
-        it.id.index.map(|it| it as usize) >= from
-            && status.is_none_or(|only| only == run_status(it))
+    let members = known_members().filter(|member| {
+        member.id.index.map(|index| index as usize) >= from
+            && status.is_none_or(|only| only == run_status(member))
     });
     let members = members.take(limit.unwrap_or(DEFAULT_LIMIT));
-    let tasks = members.map(|it| run_json(request.snapshot, it)).collect();
+    let tasks = members
+        .map(|member| run_json(request.snapshot, member))
+        .collect();
     Ok(response::ok(&RunTasksJson { indexes, tasks }).into())
 }
 

@@ -25,7 +25,7 @@ impl LaunchQueue {
 
     /// Returns the apps of `role` that have launchable instances.
     pub fn apps(&self, role: &str) -> Vec<PathId> {
-        let apps = self.waiters(role).filter_map(|it| match it {
+        let apps = self.waiters(role).filter_map(|waiter| match waiter {
             OfferWaiter::Launch(app) => Some(app.clone()),
             OfferWaiter::Release(_) => None,
         });
