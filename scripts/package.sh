@@ -2,8 +2,8 @@
 # Packs a build as an archive, a deb and an rpm, with its symbols and checksums (`make dist`).
 # Usage: [BUILT=DIR] [REVISION=N] [MAINTAINER='Name <address>'] scripts/package.sh [--test-deb] [OUT_DIR]
 # DIR holds tepui and tepui-shim. The unpacked archive stays in OUT_DIR.
-# --test-deb takes seconds: it packs target/debug into target/test-deb, as an uncompressed deb without the JVM driver,
-# and prints its path. The tests on hosts take that as DEB.
+# --test-deb takes seconds: it packs target/debug into target/test-deb, as an uncompressed deb without the JVM driver
+# or the manual, and prints its path. The tests on hosts take that as DEB.
 set -eu
 umask 022
 checkout=$(cd "$(dirname "$0")/.." && pwd)
@@ -45,7 +45,9 @@ build_jars() {
 # lay_out PREFIX: installs everything below $work/PREFIX.
 lay_out() {
     DESTDIR=$work PREFIX=$1 scripts/install.sh >/dev/null
-    [ -n "$only_deb" ] || install -D -m 644 -t "$work$1/share/java" "$target"/jvm/*.jar
+    [ -z "$only_deb" ] || return 0
+    install -D -m 644 -t "$work$1/share/java" "$target"/jvm/*.jar
+    cp -R --no-preserve=mode "$target/docs/site" "$work$1/share/tepui/manual"
 }
 
 # Packs the symbols that install.sh strips, under the paths at which backtraces and debuggers look for them.
@@ -72,6 +74,7 @@ fill() {
 glibc=$(objdump -p "$BUILT/tepui" "$BUILT/tepui-shim" | sed -n 's/.* GLIBC_\([0-9.]*\)$/\1/p' | sort -uV | tail -n 1)
 if [ -z "$only_deb" ]; then
     build_jars
+    scripts/docs.sh --site >/dev/null
     pack_symbols
     lay_out /usr/local
     fill README >"$work/usr/local/README"

@@ -147,6 +147,8 @@ fn browsers_get_the_web_ui_and_api_clients_are_unaffected() -> Result<()> {
         ensure!(content_type_options == Some("nosniff"), "{response:?}");
     }
     ensure!(get("/ui/assets/older.js", "*/*")?.status == 404);
+    let manual = get("/manual/", "text/html")?;
+    ensure!(manual.text().contains("has no manual"), "{manual:?}");
     // `--webui_readonly` restricts the web UI only, not the `tepui` CLI.
     ensure!(set_weight(master, &[UI_HEADER])?.status == 403);
     ensure!(set_weight(master, &[])?.status == 200);

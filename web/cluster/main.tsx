@@ -1,6 +1,6 @@
 //! The console: its navigation and pages.
 
-import { to } from '../kit/address';
+import { call, to } from '../kit/address';
 import { start } from '../kit/app';
 import type { Jumps } from '../kit/jump';
 import { page } from '../kit/load';
@@ -113,10 +113,19 @@ function Leader() {
   );
 }
 
+const STATUS = (
+  <>
+    <Leader />
+    <a href={call('manual/')} target="_blank">
+      Manual
+    </a>
+  </>
+);
+
 const old = translated(location.hash);
 if (old) history.replaceState(null, '', old);
 void finishSignIn().then((isLeaving) => {
   if (isLeaving) return;
   followMasters();
-  start({ name: 'Tepui', tabs: TABS, first: Overview, pages: PAGES, status: <Leader />, jumps, help: HELP });
+  start({ name: 'Tepui', tabs: TABS, first: Overview, pages: PAGES, status: STATUS, jumps, help: HELP });
 });

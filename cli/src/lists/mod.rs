@@ -36,8 +36,8 @@ pub(crate) struct ListOptions {
     /// Fields to sort by; prefix a field with "-" for descending order
     #[arg(long, value_name = "FIELD,...", allow_hyphen_values = true)]
     pub(crate) sort: Option<String>,
-    /// Fields to show; valid fields are listed in docs/reference/web-api.md and in the error for an unknown
-    /// field
+    /// Fields to show; valid fields are listed in the error for an unknown field, and in
+    /// /manual/docs/reference/web-api.md on a master
     #[arg(long, value_name = "FIELD,...")]
     pub(crate) columns: Option<String>,
     /// Maximum number of rows to print

@@ -251,8 +251,8 @@ fn reword_denial(message: String) -> String {
     let subject = subject.split(": ").next().unwrap_or(subject).trim_end();
     format!(
         "entering this task is not permitted to {subject}: without ACLs, only the principal of its \
-         framework and those in the masters' --operators may; docs/run/exec.md has the ACLs for \
-         others"
+         framework and those in the masters' --operators may; /manual/docs/run/exec.md on a master \
+         has the ACLs for others"
     )
 }
 

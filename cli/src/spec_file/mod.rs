@@ -90,7 +90,7 @@ fn refuse_definitions(name: &str, errors: &[Diagnostic]) -> anyhow::Error {
     let mut message = report(name, errors);
     if has_compose_name(Path::new(name)) {
         message += "\nThis is named like a Compose file, which only `tepui apply` reads; see \
-                    docs/run/compose.md.";
+                    /manual/docs/run/compose.md on a master.";
     }
     FailureKind::Usage.error(message)
 }

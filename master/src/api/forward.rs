@@ -69,9 +69,10 @@ const REDIRECTED_PATHS: [&str; 5] = [
 ];
 /// Endpoints that every master handles locally, for every client. Some of the handlers forward
 /// requests themselves.
-const LOCAL_PATHS: [&str; 9] = [
+const LOCAL_PATHS: [&str; 10] = [
     "tepui/v1/archive/check",
     "",
+    "manual",
     "redirect",
     "service",
     "tepui/v1/exec",

@@ -33,6 +33,7 @@ mod host_servers;
 pub(crate) mod hosts;
 mod legacy_link;
 mod listing;
+mod manual;
 pub(crate) mod members;
 mod metrics;
 mod networks;
@@ -190,6 +191,7 @@ fn routes() -> RouteTable<AppContext> {
             Restricted(ReadOnly, PerObject(&[GetMaintenanceStatuses])),
             get_handlers::maintenance_status,
         ),
+        Route::call("manual", Public, manual::handle),
         Route::call(
             "quota",
             Restricted(ReadWrite, PerObject(&[GetQuotas, UpdateQuotas])),

@@ -33,6 +33,7 @@ runs_task() {
     cluster=$!
     eventually 'curl -s 127.0.0.1:5050/slaves | grep -q "active.:true"'
     output=$("$1" run -- echo hello) && [ "$output" = hello ] || stop "$1 runs no task: $(cat local.log)"
+    [ "$1" = glibc/tepui ] || curl -fs 127.0.0.1:5050/manual/docs/run/jobs.md | grep -q '<h1' || stop "$1 serves no manual"
     kill "$cluster"
     wait "$cluster" || stop "$1 does not stop cleanly: $(cat local.log)"
 }

@@ -15,11 +15,12 @@ use tepui_proto::mesos::v1::{agent, master};
 const MARKER: &str = "zebra";
 
 /// The routes that need no account. Any other must refuse anonymous callers.
-const PUBLIC: [&str; 15] = [
+const PUBLIC: [&str; 16] = [
     "",
     "api/v1/executor",
     "api/v1/resource_provider",
     "health",
+    "manual",
     "redirect",
     "system/stats.json",
     "tepui/v1/hosts/ca",

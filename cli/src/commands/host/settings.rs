@@ -210,7 +210,7 @@ async fn apply_defaults(context: &Context, api: &Api) -> Result<()> {
     if !runtimes.is_empty() {
         eprintln!(
             "tepui: left out what moves existing containers out of the Docker engine; read \
-             docs/operate/team-images.md, then run `tepui host settings set {}`",
+             /manual/docs/operate/team-images.md on a master, then run `tepui host settings set {}`",
             runtimes.join(" ")
         );
     }
