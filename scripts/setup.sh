@@ -73,6 +73,8 @@ dist)
     # For the jars of frameworks that were written for libmesos.
     toolchain javac "JDK 25"
     toolchain mvn "Maven 3.10"
+    # For the manual.
+    program python3 python3 python3 python python3
     ;;
 analytics)
     /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || need "Python's venv" python3-venv python3 python python3

@@ -186,7 +186,7 @@ tests:
           - exp_labels: { severity: 'warning', instance: 'a' }
             exp_annotations:
               summary: 'Docker is down on 1 agents'
-              description: 'They start only process tasks. Run `tepui agents --where conditions=engine_down` to list them.'
+              description: 'They start no task that needs the engine. Run `tepui agents --where conditions=engine_down` to list them.'
   - name: agents with a faulty GPU
     interval: 1m
     input_series:

@@ -125,7 +125,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Docker is down on {{ $value }} agents"
-          description: They start only process tasks. Run `tepui agents --where conditions=engine_down` to list them.
+          description: They start no task that needs the engine. Run `tepui agents --where conditions=engine_down` to list them.
       - alert: TepuiAgentGpuFault
         expr: tepui_master_agents_gpu_fault > 0
         for: 1m

@@ -129,7 +129,7 @@ fn add_condition_alerts(tables: &ListingTables, alerts: &mut Vec<Alert>) {
             ),
             AgentCondition::EngineDown => (
                 AlertLevel::Error,
-                "without a container engine: Docker is down, so only process tasks start there",
+                "without a container engine: Docker is down, so no task that needs it starts there",
             ),
             AgentCondition::GpuFault => (
                 AlertLevel::Error,
