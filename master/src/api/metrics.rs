@@ -39,7 +39,6 @@ use tepui_service::{
     http::common_endpoints::run_blocking,
     observability::{metrics::escape, system},
 };
-use tepui_state::TaskRecord;
 
 /// Gauge values and settings that come from the I/O shell rather than the view.
 #[derive(Debug, Clone, Default)]
@@ -379,13 +378,9 @@ fn add_per_framework_metrics(
     add_framework_counters(metrics, &prefix, &counters);
     // No task is ever in this state, but Mesos exports the metric.
     metrics.set(format!("{prefix}/tasks/active/task_unknown"), 0.0);
-    for (_, name) in ACTIVE_TASK_STATES {
-        metrics.set(format!("{prefix}/tasks/active/task_{name}"), 0.0);
-    }
-    for (_, task) in view.state().tasks_of_framework(id) {
-        if let Some(name) = active_state_name(task) {
-            metrics.add(format!("{prefix}/tasks/active/task_{name}"), 1.0);
-        }
+    let tasks = view.state().tasks_of_framework(id);
+    for (state, count) in count_by_active_state(tasks.map(|(_, task)| task.state)) {
+        metrics.set_count(format!("{prefix}/tasks/active/task_{state}"), count);
     }
     let suppressed: BTreeSet<&str> = record.suppressed_roles.iter().map(String::as_str).collect();
     for role in records::subscribed_roles(record) {
@@ -427,23 +422,23 @@ fn add_framework_counters(metrics: &mut MetricMap, prefix: &str, counters: &Fram
     }
 }
 
-/// Returns the metric name of the task's state, or `None` if the task is terminal. For a framework
+/// Returns the name of each state that is not terminal, with its number of tasks. For a framework
 /// that is not partition-aware, an unreachable task is terminal.
-fn active_state_name(task: &TaskRecord) -> Option<&'static str> {
-    let entry = ACTIVE_TASK_STATES
-        .iter()
-        .find(|(alive, _)| *alive as i32 == task.state);
-    entry.map(|(_, name)| *name)
+fn count_by_active_state(
+    task_states: impl Iterator<Item = i32>,
+) -> impl Iterator<Item = (&'static str, usize)> {
+    let mut counts = BTreeMap::<i32, usize>::new();
+    for state in task_states {
+        *counts.entry(state).or_default() += 1;
+    }
+    let states = ACTIVE_TASK_STATES.into_iter();
+    states.map(move |(state, name)| (name, counts.get(&(state as i32)).copied().unwrap_or(0)))
 }
 
 fn add_task_metrics(metrics: &mut MetricMap, view: &View) {
-    for (_, name) in ACTIVE_TASK_STATES {
-        metrics.set(format!("master/tasks_{name}"), 0.0);
-    }
-    for (_, _, task) in view.state().tasks() {
-        if let Some(name) = active_state_name(task) {
-            metrics.add(format!("master/tasks_{name}"), 1.0);
-        }
+    let tasks = view.state().tasks();
+    for (state, count) in count_by_active_state(tasks.map(|(_, _, task)| task.state)) {
+        metrics.set_count(format!("master/tasks_{state}"), count);
     }
 }
 

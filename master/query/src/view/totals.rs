@@ -2,7 +2,7 @@
 
 use super::View;
 use crate::records;
-use std::collections::BTreeMap;
+use std::{cell::LazyCell, collections::BTreeMap};
 use tepui_master_machine::model::{
     Quantities, Resources, Role, Scalar,
     id::{AgentId, FrameworkId},
@@ -165,7 +165,8 @@ pub fn role_totals(view: &View) -> BTreeMap<Role, RoleTotals> {
         }
     }
     for (id, record, _) in view.registered_agents() {
-        let totals = agent_totals(view, id);
+        // Most agents have no reservations, and summing their tasks is slow.
+        let totals = LazyCell::new(|| agent_totals(view, id));
         for (role, reserved) in record.resources().reserved() {
             let entry = roles.entry(role.clone()).or_default();
             entry.reserved.add(&quantities_by_name(&reserved));
