@@ -19,7 +19,7 @@ use crate::{
         result::MetricUnit,
         workload::{GoalStatistic::Median, Workload, goal},
     },
-    http_client::{fetch_metrics, find_leader},
+    http_client::{fetch_metrics, find_leader, send_request},
     noop_agent::{AgentProfile, TaskLifetime},
     teams::{TEAM, TEAMS},
 };
@@ -37,6 +37,8 @@ use tokio::task::JoinSet;
 
 const JOB_START: &str = "a new job runs";
 const JOB_OFFERS: &str = "offers for a new job";
+const OVERVIEW: &str = "the console's overview";
+const METRICS: &str = "the leader's metrics";
 const SERVICE_START: &str = "a new service resolves";
 const REATTACHED: &str = "killed leader to all agents attached";
 const JOB_AFTER_FAILOVER: &str = "killed leader to a new job running";
@@ -96,9 +98,15 @@ async fn run(measure: &mut Measurement) -> Result<()> {
         let start = Instant::now();
         start_job(&jobs, &format!("job-{round}")).await?;
         measure.record_duration(JOB_START, start.elapsed());
+        let start = Instant::now();
         let offers = master_metric(leader, "master/offers_made").await? - offers_before;
+        measure.record_duration(METRICS, start.elapsed());
         measure.record_sample(JOB_OFFERS, MetricUnit::Count, offers);
         measure_first_pages(measure, leader).await?;
+        let start = Instant::now();
+        let (status, body) = send_request(leader, "GET", "/tepui/v1/overview", "").await?;
+        ensure!(status == 200, "the overview returned {status}: {body}");
+        measure.record_duration(OVERVIEW, start.elapsed());
         if !measure.finish_step() {
             return Ok(());
         }
