@@ -107,6 +107,7 @@ fn allocate_drf(free: &[[f64; 3]], frameworks: usize) -> u64 {
 
 /// The size of an agent in [`RoundWithOffers`].
 const AGENT_TOTAL: [f64; 3] = [24.0, 4096.0, 4096.0];
+const PREFETCH_BATCH: usize = 32;
 
 struct AgentRecord {
     free: [f64; 3],
@@ -150,6 +151,14 @@ impl RoundWithOffers {
         }
     }
 
+    /// Reads the agents' memory in a tight loop, where the cache misses overlap.
+    fn prefetch(agents: &[AgentRecord], batch: &[usize]) {
+        for agent in batch.iter().map(|index| &agents[*index]) {
+            let counts = Arc::strong_count(&agent.id) + Arc::strong_count(&agent.resources);
+            black_box((counts, agent.free[0], agent.refusals[0], agent.refusals[8]));
+        }
+    }
+
     fn allocate(&mut self, random: &mut WorkloadRng) -> Vec<Offer> {
         let total = AGENT_TOTAL.map(|amount| amount * self.agents.len() as f64);
         let share = |held: &[f64; 3]| {
@@ -162,7 +171,9 @@ impl RoundWithOffers {
             order.swap(last, random.below(last as u64 + 1) as usize);
         }
         let mut offers = Vec::with_capacity(order.len());
-        for agent in order.into_iter().map(|index| &self.agents[index]) {
+        let batches = order.chunks(PREFETCH_BATCH);
+        let batches = batches.inspect(|batch| Self::prefetch(&self.agents, batch));
+        for agent in batches.flatten().map(|index| &self.agents[*index]) {
             let Some(mut top) = heap.peek_mut() else {
                 break;
             };
