@@ -8,9 +8,10 @@ use crate::api::{
     context::{AppContext, no_leader_response},
     endpoint_hub::{self, Published},
     listing::{format_sse_event, sse_response, wants_event_stream},
+    slow_event::stream_slow_event,
 };
 use axum::response::Response;
-use futures_util::stream;
+use futures_util::{StreamExt as _, stream};
 use http::{Method, StatusCode, request::Parts};
 use serde::Serialize;
 use std::{sync::Arc, time::Duration};
@@ -196,30 +197,16 @@ async fn wait_for_change(
     app.shared.is_leading().then_some(has_changed)
 }
 
+/// The events after the snapshot.
 struct TableStream {
     app: Arc<AppContext>,
     query: Query,
     updates: watch::Receiver<Option<Published>>,
     table: Table,
-    has_started: bool,
-    /// What the first event leaves out.
-    known_rows: Option<KnownRows>,
 }
 
 impl TableStream {
     async fn next_event(&mut self) -> Option<String> {
-        if !std::mem::replace(&mut self.has_started, true) {
-            let (table, query) = (self.table.clone(), self.query.clone());
-            let known_rows = self.known_rows.take();
-            let render = move || {
-                let mut snapshot = table.snapshot(&query.selection());
-                if let Some(known_rows) = known_rows {
-                    known_rows.omit_from(&mut snapshot);
-                }
-                to_json(&snapshot)
-            };
-            return Some(format_sse_event("snapshot", &run_blocking(render).await));
-        }
         let deadline = Instant::now() + HEARTBEAT_INTERVAL;
         loop {
             endpoint_hub::keep_alive(&self.app);
@@ -251,17 +238,26 @@ fn stream_table(
     table: Table,
     known_rows: Option<KnownRows>,
 ) -> Response {
+    let (first_table, first_query) = (table.clone(), query.clone());
+    let render = move || {
+        let mut snapshot = first_table.snapshot(&first_query.selection());
+        if let Some(known_rows) = known_rows {
+            known_rows.omit_from(&mut snapshot);
+        }
+        to_json(&snapshot)
+    };
+    // A client that gave up on a large table would only ask for it again.
+    let snapshot = stream_slow_event("snapshot", run_blocking(render), HEARTBEAT_INTERVAL);
     let state = TableStream {
         app,
         query,
         updates,
         table,
-        has_started: false,
-        known_rows,
     };
-    sse_response(stream::unfold(state, |mut it| async move {
-        Some((Ok(it.next_event().await?), it))
-    }))
+    let changes = stream::unfold(state, |mut state| async move {
+        Some((state.next_event().await?, state))
+    });
+    sse_response(snapshot.chain(changes).map(Ok))
 }
 
 struct DrainStream {

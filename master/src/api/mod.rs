@@ -47,6 +47,7 @@ mod scheduler_http;
 pub(crate) mod service_addresses;
 pub(crate) mod shares;
 mod sharing;
+mod slow_event;
 pub(crate) mod sso;
 pub(crate) mod stale;
 mod state_http;
