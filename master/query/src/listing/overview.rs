@@ -309,12 +309,8 @@ pub fn render_overview(
         .iter()
         .filter(|it| it.is_visible(tables, approver));
     let frameworks = count_occurrences(visible.map(|it| it.state()));
-    let visible = tables.tasks().filter(|it| !it.record.completed);
-    let tasks = count_occurrences(
-        visible
-            .filter(|it| it.is_visible(tables, approver))
-            .map(|it| task_state_name(it)),
-    );
+    let visible = (tables.active_tasks()).filter(|task| task.is_visible(tables, approver));
+    let tasks = count_occurrences(visible.map(task_state_name));
     let versions = tables.agents().iter();
     let versions = count_occurrences(versions.filter_map(|it| it.version.as_deref()));
     let totals = tables.resource_totals();

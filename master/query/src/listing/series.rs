@@ -83,7 +83,7 @@ pub fn collect_sample(tables: &ListingTables, is_leader: bool, failed: u64) -> S
         .filter(|it| it.record.disconnected_at_ns.is_some() && !it.is_detached);
     let disconnected_frameworks = disconnected_frameworks.count();
     let (mut running, mut starting, mut unreachable) = (0, 0, 0);
-    for task in tables.tasks().filter(|it| !it.record.completed) {
+    for task in tables.active_tasks() {
         match TaskState::try_from(task.state) {
             Ok(TaskState::TaskRunning) => running += 1,
             Ok(TaskState::TaskStaging | TaskState::TaskStarting) => starting += 1,

@@ -151,6 +151,13 @@ impl ListingTables {
         self.index.tasks.values()
     }
 
+    /// Returns the tasks that are not completed. It reads no record, which would miss the CPU's cache.
+    pub(crate) fn active_tasks(&self) -> impl Iterator<Item = &TaskRow> {
+        let tasks = self.index.tasks.iter();
+        let active = tasks.filter(|((_, key), _)| matches!(key, IndexedTaskKey::Active(_)));
+        active.map(|(_, task)| task)
+    }
+
     /// Returns the tasks of the framework with this interner slot.
     pub(super) fn tasks_of_slot(&self, framework: u32) -> impl Iterator<Item = &TaskRow> {
         let first = (framework, IndexedTaskKey::Active("".into()));
