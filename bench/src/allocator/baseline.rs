@@ -155,6 +155,7 @@ impl RoundWithOffers {
     fn prefetch(agents: &[AgentRecord], batch: &[usize]) {
         for agent in batch.iter().map(|index| &agents[*index]) {
             let counts = Arc::strong_count(&agent.id) + Arc::strong_count(&agent.resources);
+            // `refusals` spans two cache lines.
             black_box((counts, agent.free[0], agent.refusals[0], agent.refusals[8]));
         }
     }

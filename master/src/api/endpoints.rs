@@ -246,7 +246,7 @@ fn stream_table(
         }
         to_json(&snapshot)
     };
-    // A client that gave up on a large table would only ask for it again.
+    // A large table renders for longer than a client waits in silence before it reconnects.
     let snapshot = stream_slow_event("snapshot", run_blocking(render), HEARTBEAT_INTERVAL);
     let state = TableStream {
         app,

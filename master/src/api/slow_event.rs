@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// Sends the event's start at once, and then a space at each `interval` until its JSON is ready.
-/// Unlike a heartbeat, that leaves it the stream's first event.
+/// Heartbeat events would not do, because clients expect this event to come first.
 pub(super) fn stream_slow_event(
     name: &'static str,
     json: impl Future<Output = String>,

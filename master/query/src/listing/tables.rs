@@ -151,7 +151,7 @@ impl ListingTables {
         self.index.tasks.values()
     }
 
-    /// Returns the tasks that are not completed. It reads no record, which would miss the CPU's cache.
+    /// Returns the tasks that are not completed. Their keys tell that much faster than their records.
     pub(crate) fn active_tasks(&self) -> impl Iterator<Item = &TaskRow> {
         let tasks = self.index.tasks.iter();
         let active = tasks.filter(|((_, key), _)| matches!(key, IndexedTaskKey::Active(_)));
