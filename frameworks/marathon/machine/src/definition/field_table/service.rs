@@ -312,8 +312,8 @@ const PORT_MAPPING: Type = Object(&[
 #[rustfmt::skip]
 const CONTAINER: Type = Object(&[
     field("type", Text).default("DOCKER").one_of(&["MESOS", "DOCKER"])
-        .doc("`DOCKER` requires an image. `MESOS` runs a process or, if it has an image, a Docker \
-              container with Mesos defaults."),
+        .doc("`DOCKER` requires an image. `MESOS` runs a process, or an image \
+              [as Mesos does](images.md#settings-of-an-image)."),
     field("docker", DOCKER)
         .doc("The image and its options."),
     field("volumes", List(&VOLUME)).if_omitted("empty").nested_section("volumes")
