@@ -102,14 +102,14 @@ pub fn render_drain_plan(
             "agent is {agent_id:?}: expected the ID of a registered agent"
         )));
     }
-    let is_active = |task: &&TaskRow| {
+    let is_starting_or_running = |task: &&TaskRow| {
         use TaskState::{TaskRunning, TaskStaging, TaskStarting};
         let state = TaskState::try_from(task.state);
-        !task.record.completed && matches!(state, Ok(TaskStaging | TaskStarting | TaskRunning))
+        matches!(state, Ok(TaskStaging | TaskStarting | TaskRunning))
     };
     let mut tasks = Vec::new();
     let mut running_elsewhere: BTreeMap<(&str, String), u64> = BTreeMap::new();
-    for task in tables.tasks().filter(is_active) {
+    for task in tables.active_tasks().filter(is_starting_or_running) {
         if !task.is_visible(tables, approver) {
             continue;
         }

@@ -153,8 +153,8 @@ fn measure_services(tables: &ListingTables) -> BTreeMap<SeriesKey, Values> {
     let mut services: BTreeMap<_, (&TaskRow, TaskSums<'_>, usize, BTreeSet<&str>)> =
         BTreeMap::new();
     for task in tables
-        .tasks()
-        .filter(|it| !it.record.completed && holds_resources(&it.record))
+        .active_tasks()
+        .filter(|task| holds_resources(&task.record))
     {
         let owner = owner_of(&task.record);
         if !owner.is_service() {
