@@ -21,8 +21,6 @@ struct NamedAmounts {
 impl Amounts {
     /// No resources.
     pub const ZERO: Amounts = Amounts([0; 4]);
-    /// A limit that nothing reaches.
-    pub const UNLIMITED: Amounts = Amounts([i64::MAX; 4]);
     /// The resource names, in the order of [`Amounts::to_array`].
     pub const NAMES: [&str; 4] = ["cpus", "mem", "disk", "gpus"];
 

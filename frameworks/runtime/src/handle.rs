@@ -2,7 +2,6 @@
 
 use crate::{
     SendScheduler,
-    counters::{CounterSnapshot, RuntimeCounters},
     event_buffer::{EventBuffer, EventId, EventSubscriber},
     leader_record::LeaderRecord,
 };
@@ -72,7 +71,6 @@ pub(crate) struct SharedState<S: Scheduler> {
     pub framework_id: watch::Sender<Option<String>>,
     /// This process's copy of the teams.
     pub directory: watch::Sender<Arc<Directory>>,
-    pub counters: RuntimeCounters,
     /// The state machine's command queue, during a leader term.
     pub command_sender: watch::Sender<Option<mpsc::Sender<QueuedCommand<S>>>>,
     pub events: Arc<EventBuffer<S::Event>>,
@@ -93,7 +91,6 @@ impl<S: Scheduler> SharedState<S> {
             master: watch::Sender::new(None),
             framework_id: watch::Sender::new(None),
             directory: watch::Sender::default(),
-            counters: RuntimeCounters::default(),
             command_sender: watch::Sender::new(None),
             events: Arc::new(EventBuffer::new()),
             resign: Notify::new(),
@@ -240,11 +237,6 @@ impl<S: Scheduler> SchedulerHandle<S> {
     /// Gives the state machine a new copy of the teams, before its next step.
     pub(crate) fn set_directory(&self, directory: Arc<Directory>) {
         self.0.directory.send_replace(directory);
-    }
-
-    /// Returns the counters' totals since the process started.
-    pub fn counters(&self) -> CounterSnapshot {
-        self.0.counters.read()
     }
 
     /// Subscribes to new events or, given `after`, to all buffered events after that ID. Returns

@@ -309,22 +309,12 @@ impl<S: SendScheduler> LeaderLoop<S> {
             self.journal.observe_directory(&directory);
             self.directory = directory;
         }
-        let counters = &self.shared.counters;
-        match &input {
-            SchedulerInput::Offers(offers) => counters.offers.add(offers.len()),
-            SchedulerInput::StatusUpdate(_) => counters.statuses.add(1),
-            _ => {}
-        }
         let now = self.clock.now();
         let output = catch_panic(|| self.journal.step(now, input))?;
         let (events, step) = (self.journal.take_activity(), self.journal.steps());
         self.activity
             .outbox
             .hold(step, events, principal.as_deref(), &self.directory);
-        counters.steps.add(1);
-        counters
-            .busy_us
-            .add_duration(self.clock.now().monotonic - now.monotonic);
         Ok(Some(output))
     }
 
@@ -346,11 +336,8 @@ impl<S: SendScheduler> LeaderLoop<S> {
                 let _ = reply_sender.send(Ok(replies));
             }
         }
-        self.shared.counters.calls.add(calls.len());
         self.session.queue_calls(calls);
         if let Some(writes) = output.commit {
-            self.shared.counters.commits.add(1);
-            self.shared.counters.rows.add(writes.len());
             let mut commit = self.writer.new_commit();
             let version = self.journal.feature_gate().format_version();
             if version > self.marked_version {

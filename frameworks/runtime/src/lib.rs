@@ -27,7 +27,6 @@ mod activity_writer;
 pub mod agents;
 pub mod api;
 mod clock;
-mod counters;
 pub mod drain_status;
 mod event_buffer;
 mod features;
@@ -42,7 +41,6 @@ pub mod metrics;
 pub mod process;
 mod session;
 
-pub use counters::CounterSnapshot;
 pub use event_buffer::{EventId, EventSubscriber};
 pub use handle::{CommandError, LeaderLocation, SchedulerHandle};
 pub use leader_record::LeaderRecord;

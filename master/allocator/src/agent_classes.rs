@@ -52,8 +52,6 @@ pub(crate) struct AgentClasses {
     matched_by_hostname: BitSet,
     by_key: BTreeMap<Selector, BTreeMap<String, Vec<u32>>>,
     version: u64,
-    /// Total number of constraint evaluations.
-    pub(crate) evaluations: u64,
 }
 
 impl AgentClasses {
@@ -195,9 +193,7 @@ impl AgentClasses {
             return;
         }
         let mut mismatched = self.matched_by_class.clone();
-        let mut evaluations = 0;
         let mut evaluate = |client: u32| {
-            evaluations += 1;
             if constraints(client).is_none_or(|it| it.matches(agent)) {
                 mismatched.remove(client);
             }
@@ -228,7 +224,6 @@ impl AgentClasses {
                 .copied()
                 .for_each(&mut evaluate);
         }
-        self.evaluations += evaluations;
         self.classes[class as usize] = AgentClass {
             mismatched,
             version: self.version,

@@ -3,7 +3,6 @@
 use crate::{
     agents::AgentEntry,
     dirty_agents::DirtyAgents,
-    index,
     options::{AgentOrder, AllocatorOptions},
     random::mix,
 };
@@ -16,19 +15,10 @@ use tepui_model::AgentId;
 /// An agent's sort key within one stage of a cycle. Agents are visited in ascending order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AgentSortKey {
-    /// The key for [`AgentOrder::Hashed`]; see [`hashed_sort_key`].
+    /// The key for [`AgentOrder::Hashed`].
     Hash(u64),
     /// The key for [`AgentOrder::Id`].
     Id(AgentId),
-}
-
-/// Returns an agent's sort key for a round under [`AgentOrder::Hashed`]. Agents are visited in
-/// ascending order.
-pub fn hashed_sort_key(seed: u64, round: u64, is_guarantee_stage: bool, agent: &AgentId) -> u64 {
-    mix_sort_key(
-        round_hash(seed, round, is_guarantee_stage),
-        index::hash(agent.as_str()),
-    )
 }
 
 /// The agent order for one stage of a cycle.

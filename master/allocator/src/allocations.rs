@@ -173,9 +173,8 @@ impl Allocator {
         let entry = self.agent_mut(agent);
         entry.refusal_cache.on_filter_added(client, refused);
         let before = entry.filters.len();
-        let (added, new_expiry) = entry.filters.add(client, refused, until);
+        let (_, new_expiry) = entry.filters.add(client, refused, until);
         let after = entry.filters.len();
-        self.stats.filters_added += u64::from(added);
         let at = client as usize;
         if at >= self.filter_counts.len() {
             self.filter_counts.resize(at + 1, 0);

@@ -748,8 +748,6 @@ impl Allocator {
     pub fn stats(&self) -> AllocatorStats {
         AllocatorStats {
             moves: self.tree.moves,
-            sorts: self.tree.sorts,
-            constraint_evaluations: self.classes.evaluations,
             ..self.stats
         }
     }

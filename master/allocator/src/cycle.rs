@@ -101,7 +101,6 @@ impl Allocator {
             Some(cycle) => self.resume_cycle(cycle),
             None => {
                 self.round += 1;
-                self.stats.cycles += 1;
                 self.dirty_agents.changed_mid_cycle = false;
                 self.begin_stage(self.quotas.has_unsatisfied_guarantees())
             }

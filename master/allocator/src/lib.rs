@@ -86,7 +86,7 @@ mod tie_break;
 mod tree;
 mod visit;
 
-pub use agent_order::{AgentSortKey, hashed_sort_key};
+pub use agent_order::AgentSortKey;
 pub use agents::AgentSpec;
 pub use allocations::{ResourcesByRole, split_by_role};
 pub use allocator::Allocator;

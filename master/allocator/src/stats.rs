@@ -4,8 +4,6 @@
 /// produce the same counts on every host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AllocatorStats {
-    /// Allocation cycles started.
-    pub cycles: u64,
     /// Agents visited, counted once per stage.
     pub agents_visited: u64,
     /// Clients (a framework in one role) evaluated for an agent's resources.
@@ -15,12 +13,6 @@ pub struct AllocatorStats {
     /// Clients and roles repositioned among their siblings, even if the position did not change.
     /// Comparable to a pop and a push on a heap.
     pub moves: u64,
-    /// Full re-sorts of all sibling lists, caused by a change of the cluster total.
-    pub sorts: u64,
-    /// Evaluations of a client's constraints against an agent class.
-    pub constraint_evaluations: u64,
     /// Allocations made.
     pub allocations: u64,
-    /// Offer filters added.
-    pub filters_added: u64,
 }

@@ -263,8 +263,6 @@ pub enum ResponseStatus {
     Conflict,
     /// 429.
     TooManyRequests,
-    /// 501.
-    NotImplemented,
     /// 503.
     Unavailable,
 }
@@ -280,7 +278,6 @@ impl ResponseStatus {
             ResponseStatus::NotFound => 404,
             ResponseStatus::Conflict => 409,
             ResponseStatus::TooManyRequests => 429,
-            ResponseStatus::NotImplemented => 501,
             ResponseStatus::Unavailable => 503,
         }
     }

@@ -71,7 +71,6 @@ pub(crate) enum RaftCommand {
         peer: NodeId,
         delivered: bool,
     },
-    StartLeaderElection,
     StepDown {
         to: Option<NodeId>,
     },
@@ -228,7 +227,6 @@ impl RaftThread {
                 self.inputs
                     .push(DriverInput::SnapshotSent { peer, delivered });
             }
-            RaftCommand::StartLeaderElection => self.inputs.push(DriverInput::StartLeaderElection),
             RaftCommand::StepDown { to } => {
                 let input = to.map_or(DriverInput::StepDown, DriverInput::TransferLeadership);
                 self.inputs.push(input);
@@ -251,7 +249,6 @@ impl RaftThread {
             compacted_index: node.compacted_index(),
             members: node.members().clone(),
             peers: node.peers(),
-            is_transferring_leadership: node.is_transferring_leadership(),
         }
     }
 

@@ -95,8 +95,6 @@ pub struct ReplicaStatus {
     pub members: RaftMembership,
     /// Replication progress of all members. Empty unless this master is the leader.
     pub peers: Vec<PeerProgress>,
-    /// Whether a leadership transfer is in progress.
-    pub is_transferring_leadership: bool,
 }
 
 /// Totals of the log thread's writes since startup.
@@ -347,14 +345,6 @@ impl RaftHandle {
     /// stays paused.
     pub fn report_snapshot(&self, peer: NodeId, delivered: bool) -> Result<(), CommandQueueFull> {
         self.send(RaftCommand::SnapshotSent { peer, delivered })
-    }
-
-    /// Starts a leader election immediately, for example after the leader has disconnected.
-    ///
-    /// # Errors
-    /// The queue is full or the replica has stopped.
-    pub fn start_leader_election(&self) -> Result<(), CommandQueueFull> {
-        self.send(RaftCommand::StartLeaderElection)
     }
 
     /// Steps down as leader, or transfers leadership to the voter `to`.

@@ -4,17 +4,10 @@ use crate::clock::SECOND;
 use std::collections::{BTreeMap, BTreeSet};
 use tepui_model::wire;
 
-#[derive(Clone, Copy, Debug, Default)]
-struct FrameworkActivity {
-    last_event_at: u64,
-    offers: u64,
-    offered_at: u64,
-}
-
 /// Checks framework removals and decline filters.
 #[derive(Debug, Default)]
 pub struct FrameworkChecker {
-    activity: BTreeMap<usize, FrameworkActivity>,
+    last_event_at: BTreeMap<usize, u64>,
     // The failover timeout of each framework, in seconds.
     failover_timeouts: BTreeMap<usize, u64>,
     // Ids of frameworks whose teardown was requested.
@@ -66,13 +59,12 @@ impl FrameworkChecker {
 
     /// Records that a framework received an event from a master.
     pub fn on_event(&mut self, now: u64, framework: usize) {
-        self.activity.entry(framework).or_default().last_event_at = now;
+        self.last_event_at.insert(framework, now);
     }
 
     /// Returns when a framework last received an event from a master.
     pub fn last_event_at(&self, framework: usize) -> u64 {
-        let activity = self.activity.get(&framework);
-        activity.map_or(0, |it| it.last_event_at)
+        self.last_event_at.get(&framework).copied().unwrap_or(0)
     }
 
     /// Records that a framework subscribed under `id`.
@@ -147,17 +139,5 @@ impl FrameworkChecker {
         } else {
             Ok(())
         }
-    }
-
-    /// Records that a framework received `count` offers.
-    pub fn on_offers(&mut self, now: u64, framework: usize, count: usize) {
-        let activity = self.activity.entry(framework).or_default();
-        activity.offers += count as u64;
-        activity.offered_at = now;
-    }
-
-    /// Returns the number of offers that a framework has received.
-    pub fn offer_count(&self, framework: usize) -> u64 {
-        self.activity.get(&framework).map_or(0, |it| it.offers)
     }
 }

@@ -111,11 +111,6 @@ impl HistoryChecker {
         }
     }
 
-    /// Returns the log index of a decision, once any master has applied it.
-    pub fn index_of(&self, decision: (u64, u64)) -> Option<u64> {
-        self.index_by_decision.get(&decision).copied()
-    }
-
     /// Returns whether any master has applied the entry.
     pub fn is_applied(&self, index: u64) -> bool {
         self.entries.contains_key(&index)

@@ -73,9 +73,6 @@ impl SimFramework {
                 core.report_violation("frameworks", text);
             }
         }
-        core.checkers
-            .frameworks
-            .on_offers(core.now, self.number, offers.len());
         match self.style.kind {
             WorkloadKind::Silent => {}
             WorkloadKind::Services { .. } | WorkloadKind::Pods | WorkloadKind::Jobs => {

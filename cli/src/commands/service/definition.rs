@@ -1,15 +1,10 @@
 //! Helpers for Marathon app, pod and group definitions.
 
-use crate::exit_code::FailureKind;
+use crate::{commands::rows, exit_code::FailureKind};
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use tepui_marathon::field_table::SERVICE;
 use tepui_operator_api::text;
-
-/// Returns the elements of an array field, or nothing if the field is missing.
-fn elements<'a>(value: &'a Value, key: &str) -> &'a [Value] {
-    value[key].as_array().map_or(&[], Vec::as_slice)
-}
 
 pub(crate) fn is_group(definition: &Value) -> bool {
     definition.get("apps").is_some() || definition.get("groups").is_some()
@@ -23,7 +18,7 @@ pub(super) fn is_pod(definition: &Value) -> bool {
 /// Returns whether an app or a pod has persistent volumes.
 pub(super) fn has_persistent_volumes(definition: &Value) -> bool {
     let owner = definition.get("pod").unwrap_or(definition);
-    let volumes = elements(owner.get("container").unwrap_or(owner), "volumes");
+    let volumes = rows(owner.get("container").unwrap_or(owner), "volumes");
     volumes.iter().any(|it| it["persistent"].is_object())
 }
 
@@ -97,9 +92,9 @@ pub(crate) fn app_ids(definitions: &[Value]) -> Vec<String> {
 
 fn member_ids(group: &Value, parent: &str) -> Vec<String> {
     let id = resolve_id(text(group, "id"), parent);
-    let apps = elements(group, "apps").iter();
+    let apps = rows(group, "apps").iter();
     let apps = apps.map(|it| resolve_id(text(it, "id"), &id));
-    let groups = elements(group, "groups").iter();
+    let groups = rows(group, "groups").iter();
     apps.chain(groups.flat_map(|it| member_ids(it, &id)))
         .collect()
 }
@@ -109,9 +104,9 @@ fn member_ids(group: &Value, parent: &str) -> Vec<String> {
 pub(super) fn dependencies(definition: &Value, parent: &str) -> Vec<(String, String)> {
     let id = resolve_id(text(definition, "id"), parent);
     let base = if is_group(definition) { &id } else { parent };
-    let own = elements(definition, "dependencies").iter();
+    let own = rows(definition, "dependencies").iter();
     let own = own.filter_map(|it| Some((id.clone(), resolve_id(it.as_str()?, base))));
-    let members = ["apps", "groups"].map(|key| elements(definition, key));
+    let members = ["apps", "groups"].map(|key| rows(definition, key));
     own.chain(
         members
             .into_iter()

@@ -1,4 +1,4 @@
-//! Health check results and their aggregation per instance.
+//! The results of health checks.
 
 use crate::Timestamp;
 use std::time::Duration;
@@ -51,35 +51,9 @@ impl HealthCheckState {
     }
 }
 
-/// Returns whether all of an instance's checks pass. Returns `None` if there are no checks, or if
-/// any check has no result yet.
-pub fn aggregate<'a>(checks: impl IntoIterator<Item = &'a HealthCheckState>) -> Option<bool> {
-    let mut checks = checks.into_iter().peekable();
-    checks.peek()?;
-    checks.try_fold(true, |all, it| Some(all & it.alive?))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn instance_is_healthy_only_if_all_checks_pass() {
-        let health = |alive| HealthCheckState {
-            alive,
-            ..HealthCheckState::default()
-        };
-        for (checks, expected) in [
-            (&[][..], None),
-            (&[Some(true)], Some(true)),
-            (&[Some(true), None], None),
-            (&[Some(false), None], None),
-            (&[Some(true), Some(false)], Some(false)),
-        ] {
-            let checks: Vec<HealthCheckState> = checks.iter().copied().map(health).collect();
-            assert_eq!(aggregate(&checks), expected, "{checks:?}");
-        }
-    }
 
     #[test]
     fn grace_period_ends_with_the_first_success() {

@@ -138,7 +138,6 @@ pub(crate) struct RoleTree {
     insert_hint: usize,
     /// Number of repositionings; see [`crate::AllocatorStats`].
     pub(crate) moves: u64,
-    pub(crate) sorts: u64,
 }
 
 impl RoleTree {
@@ -168,7 +167,6 @@ impl RoleTree {
             guaranteed: BitSet::default(),
             guaranteed_subtrees: BitSet::default(),
             moves: 0,
-            sorts: 0,
         }
     }
 

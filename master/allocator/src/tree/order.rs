@@ -316,7 +316,6 @@ impl RoleTree {
     }
 
     fn sort_all(&mut self) {
-        self.sorts += 1;
         self.dirty_clients.clear();
         self.dirty_nodes.clear();
         for client in 0..self.clients.len() {

@@ -68,8 +68,6 @@ pub enum DriverInput {
         /// Whether the peer received the snapshot.
         delivered: bool,
     },
-    /// Starts a leader election on this node.
-    StartLeaderElection,
     /// Makes this node step down as leader.
     StepDown,
     /// Transfers leadership to the given voter.
@@ -380,7 +378,6 @@ impl<D: LogReader> RaftDriver<D> {
             DriverInput::SnapshotSent { peer, delivered } => {
                 self.node.report_snapshot(peer, delivered)
             }
-            DriverInput::StartLeaderElection => self.node.start_leader_election(),
             DriverInput::StepDown => self.node.step_down(),
             DriverInput::TransferLeadership(to) => self.node.transfer_leadership(to),
         }

@@ -430,7 +430,6 @@ mod tests {
             compacted_index: 0,
             members,
             peers: Vec::new(),
-            is_transferring_leadership: false,
         }
     }
 

@@ -1,6 +1,6 @@
 //! Writes the rules of services' addresses into the kernel, and keeps its flows in step with them.
 
-use super::commands::{lock, run};
+use super::commands::{lock, nft, run};
 use tepui_network::{
     addresses::{self, AddressRules, Addresses},
     flows::{self, Flows},
@@ -70,10 +70,6 @@ impl AddressTable {
         }
         Ok(flows.is_draining)
     }
-}
-
-async fn nft(script: &str) -> Result<(), String> {
-    run("nft", &["-f", "-"], script).await.map(drop)
 }
 
 async fn is_present() -> bool {

@@ -55,6 +55,10 @@ pub(super) async fn batch(program: &str, commands: &str) -> Result<(), String> {
     Ok(())
 }
 
+pub(super) async fn nft(script: &str) -> Result<(), String> {
+    run("nft", &["-f", "-"], script).await.map(drop)
+}
+
 pub(super) async fn run(program: &str, arguments: &[&str], input: &str) -> Result<String, String> {
     let finished = async {
         let mut child = Command::new(program)

@@ -1,6 +1,6 @@
 //! Writes the rules of [`tepui_network::teams`] into the kernel, unless it has them.
 
-use super::commands::run;
+use super::commands::{nft, run};
 use tepui_network::teams::{DISPATCH, QUERY, REMOVAL};
 
 /// The host's table of `nftables`. It outlives the agent.
@@ -43,10 +43,6 @@ impl TeamFirewall {
             _ => None,
         }
     }
-}
-
-async fn nft(script: &str) -> Result<(), String> {
-    run("nft", &["-f", "-"], script).await.map(drop)
 }
 
 async fn is_present() -> bool {
