@@ -29,6 +29,9 @@ const EPSILON = 0.0005;
 /** The share of the bar below which a task's name is not legible. */
 const MIN_LABELED_SHARE = 0.1;
 
+/** A segment has room for a few letters, which the services of a group would all spend on the group's name. */
+const labelOf = (task: Task): string => task.service?.split('/').at(-1) ?? nameOf(task);
+
 export function AgentBox({ agent, tasks, claims, resource, colorOf, frameworkNames }: Props): JSX.Element {
   const write = (amount: number): string => (resource === 'cpus' ? counted(amount, 'CPU') : megabytes(amount));
   const [total, used] = [agent[`${resource}_total`] ?? 0, agent[`${resource}_used`] ?? 0];
@@ -61,7 +64,7 @@ export function AgentBox({ agent, tasks, claims, resource, colorOf, frameworkNam
             href={to(taskPage(it.framework, it.id))}
             title={`${nameOf(it)}: ${write(it[resource] ?? 0)}, role ${it.role ?? '*'}, ${it.framework_name ?? it.framework}`}
           >
-            {share(it[resource] ?? 0) >= MIN_LABELED_SHARE && nameOf(it)}
+            {share(it[resource] ?? 0) >= MIN_LABELED_SHARE && labelOf(it)}
           </a>
         ))}
         {unlisted > EPSILON && <i class="unlisted" style={width(unlisted)} title={`Executors and other tasks: ${write(unlisted)}`} />}

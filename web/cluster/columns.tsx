@@ -51,6 +51,9 @@ export const agentColumns: Choice<Agent>[] = [
   { name: 'mem_measured', title: 'Host memory usage', width: 145, sort: '-mem_measured', isNumber: true, isExtra: true, show: (it) => it.mem_measured !== undefined && megabytes(it.mem_measured) },
 ];
 
+/** The reason for a task's state in words that fit a column. */
+export const reasonOf = (reason: string | undefined): string | undefined => (reason === 'task_health_check_status_updated' ? 'health check' : reason?.replaceAll('_', ' '));
+
 export const taskColumns: Choice<Task>[] = [
   { name: 'state', title: 'State', width: 120, sort: 'state', line: 1, fields: ['state', 'healthy'], show: (it) => <State of={it.state === 'running' && it.healthy === false ? 'unhealthy' : it.state} /> },
   { name: 'name', title: 'Name', sort: 'service,job,name', line: 1, isWide: true, width: 220, fields: TASK_LINK_FIELDS, show: (it) => <TaskLink of={it} /> },
@@ -70,7 +73,7 @@ export const taskColumns: Choice<Task>[] = [
   { name: 'mem', isSpare: true, title: 'Memory', sort: '-mem', isNumber: true, show: (it) => megabytes(it.mem) },
   { name: 'message', title: 'Last message', line: 2, isWide: true, show: (it) => <span class="message" title={it.message}>{it.message}</span> },
   { name: 'id', title: 'ID', width: 480, sort: 'id', isExtra: true, show: (it) => <code>{it.id}</code> },
-  { name: 'reason', title: 'Reason', width: 200, sort: 'reason', isExtra: true, show: (it) => it.reason?.replaceAll('_', ' ') },
+  { name: 'reason', title: 'Reason', width: 200, sort: 'reason', isExtra: true, show: (task) => reasonOf(task.reason) },
   { name: 'role', title: 'Role', width: 120, sort: 'role', isExtra: true, show: (it) => it.role },
   { name: 'user', title: 'User', width: 100, sort: 'user', isExtra: true, show: (it) => it.user },
   { name: 'ports', title: 'Ports', width: 140, isExtra: true, show: (it) => it.ports?.join(', ') },

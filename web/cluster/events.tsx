@@ -47,7 +47,7 @@ function Bound({ name, title }: { name: 'from' | 'to'; title: string }) {
       {title}
       <input
         value={text}
-        placeholder={name === 'from' ? '03:12' : 'now'}
+        placeholder={name === 'from' ? 'HH:MM' : 'now'}
         aria-invalid={isWrong}
         title="03:12, 2026-12-22 03:12, or 20m for twenty minutes ago"
         onChange={(event) => change({ [name]: event.currentTarget.value || undefined })}

@@ -95,7 +95,7 @@ export function createTeam(): Question {
   const [name, cpus, mem, hosts] = [signal(''), signal(''), signal(''), signal('')];
   const option = (flag: string, value: string) => (value ? ` --${flag} ${word(value)}` : '');
   return {
-    title: 'Create a team',
+    title: 'Create team',
     verb: 'Create',
     isHarmless: true,
     children: (
@@ -146,7 +146,7 @@ export function remove(kind: 'team' | 'user', name: string): Question {
 export function setPassword(all: User[], existing?: string): Question {
   const name = signal(existing ?? '');
   return {
-    title: existing ? `Replace the password of ${existing}?` : 'Create a user',
+    title: existing ? `Replace the password of ${existing}?` : 'Create user',
     verb: existing ? 'Replace' : 'Create',
     isHarmless: !existing,
     children: existing ? <p>The user's sessions end.</p> : <Text label="Name" of={name} />,
@@ -171,7 +171,7 @@ const setLevel = (name: string, place: string, level: string | null) => change('
 export function grant(places: string[]): Question {
   const [name, level, place] = [signal(''), signal('viewer'), signal(places[0] ?? '')];
   return {
-    title: 'Grant a level',
+    title: 'Grant access',
     verb: 'Grant',
     isHarmless: true,
     children: (
@@ -204,7 +204,7 @@ export function createToken(owners: Map<string, Grants>): Question {
   const [owner, name, level, days] = [signal(names[0] ?? ''), signal(''), signal('deployer'), signal('90')];
   const fullName = () => `${owner.value}/${name.value}`;
   return {
-    title: 'Create a token',
+    title: 'Create token',
     verb: 'Create',
     isHarmless: true,
     children: (

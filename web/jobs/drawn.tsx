@@ -29,7 +29,7 @@ function Node({ name, isChosen, x, y }: { name: string; isChosen: boolean; x: nu
         {job.state}
         {job.next && !job.disabled && (
           <>
-            , <Until at={job.next} />
+            , next <Until at={job.next} />
           </>
         )}
       </span>

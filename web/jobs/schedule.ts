@@ -128,6 +128,18 @@ function placeOf(unit: Unit, start: string): string {
   return `${day} at ${start.slice(11, 16)}`;
 }
 
+/** Cron texts that repeat within the hour, for which the form has no fields: `Every 5 minutes`. */
+function wordsOfMinutes(text: string): string | undefined {
+  const match = /^(?:\*(?:\/(\d+))?|([0-5]?\d))(?:\s+\*){4}$/.exec(text.trim());
+  if (!match) return undefined;
+  const [, step, minute] = match;
+  if (minute) return `Every hour at :${two(minute)}`;
+  const minutes = Number(step ?? 1);
+  // Steps start again with each hour, so only its divisors are evenly spaced.
+  if (60 % minutes !== 0) return undefined;
+  return minutes === 1 ? 'Every minute' : `Every ${minutes} minutes`;
+}
+
 /** A schedule in a few words: `Weekdays at 07:30`. */
 export function wordsOf(text: string): string {
   const when = whenOf(text);
@@ -145,7 +157,7 @@ export function wordsOf(text: string): string {
     case 'hand':
       return 'Manual only';
     case 'text':
-      return when.text;
+      return wordsOfMinutes(when.text) ?? when.text;
   }
 }
 

@@ -92,7 +92,7 @@ export function Files({ agent, top, page }: { agent: string; top: string; page: 
                 return isShown ? <a href={link(it.below, true)}>{nameOf(it.path)}</a> : <a href={download(it.below)} download>{nameOf(it.path)}</a>;
               },
             },
-            { name: 'size', title: 'Size', isNumber: true, line: 2, show: (it) => !it.isFolder && bytes(it.size) },
+            { name: 'size', title: 'Size', caption: 'size', isNumber: true, line: 2, show: (it) => !it.isFolder && bytes(it.size) },
             { name: 'mtime', title: 'Modified', width: 100, line: 2, show: (it) => <><Ago at={it.mtime} /> ago</> },
             { name: 'mode', title: 'Mode', width: 100, show: (it) => <code>{it.mode}</code> },
           ]}

@@ -178,7 +178,7 @@ function Search({ source, searched, onFound }: { source: Source; searched: Strea
   const where = searched.length > 1 ? 'logs' : searched[0];
   return (
     <form class="search" role="search" onSubmit={look} onKeyDown={(event) => event.key === 'Escape' && setHits(undefined)}>
-      <input name="text" type="search" aria-label={`Search ${where} or jump to a time`} placeholder={`Search ${where}, or 03:12`} spellcheck={false} />
+      <input name="text" type="search" aria-label={`Search ${where} or jump to a time`} placeholder={`Search ${where}, or HH:MM`} spellcheck={false} />
       {problem && <p class="problem" role="alert">{problem}</p>}
       {hits && (
         <div class="hits">

@@ -25,6 +25,8 @@ export interface Column<R> {
   isLong?: boolean;
   /** The line of a card on a phone; without one it is not there. */
   line?: 1 | 2 | undefined;
+  /** Precedes the value on a card's second line. Without one, a number is followed by its title. */
+  caption?: string | undefined;
   show(row: R): ComponentChildren;
 }
 
@@ -34,11 +36,14 @@ interface Common<R extends Row> {
   columns: Column<R>[];
 }
 
+/** A title as it reads within a line: `Memory GB hours` becomes `memory GB hours`. */
+const inline = (title: string): string => title.replace(/^[A-Z](?![A-Z])/, (letter) => letter.toLowerCase());
+
 function Cells<R>({ row, columns }: { row: R; columns: Column<R>[] }) {
   return (
     <>
       {columns.map((it) => (
-        <td key={it.name} role="cell" class={kind(it)} data-title={it.isNumber ? it.title.toLowerCase() : undefined}>
+        <td key={it.name} role="cell" class={kind(it)} data-caption={it.caption} data-title={it.isNumber ? inline(it.title) : undefined}>
           {it.show(row)}
         </td>
       ))}

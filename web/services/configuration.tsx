@@ -17,7 +17,7 @@ function environment(it: Json | undefined): Record<string, string> | undefined {
 function ports(it: Definition): string {
   const mapped = texts(read(it, ['container', 'portMappings']));
   const all = mapped.length > 0 ? mapped.map((one) => [one.name, one.containerPort]) : texts(it.portDefinitions).map((one) => [one.name, one.port]);
-  return all.map((one) => one.filter((part) => part !== undefined).join(' ')).join(', ');
+  return all.map(([name, port]) => (name && port !== undefined ? `${port} (${name})` : (port ?? name))).join(', ');
 }
 
 const isFull = (of: Record<string, string> | undefined) => of !== undefined && Object.keys(of).length > 0;
@@ -26,7 +26,7 @@ export function Configuration({ app }: { app: object }) {
   // A pod in the form of an app has its totals and shared settings in the same fields.
   const it = app as Definition;
   const [env, labels] = [environment(it.env), it.labels as Record<string, string> | undefined];
-  const checks = texts(it.healthChecks).map((one) => `${one.protocol} ${one.path ?? read(one, ['command', 'value']) ?? ''}`);
+  const checks = texts(it.healthChecks).map((one) => `${String(one.protocol).replace('MESOS_', '')} ${one.path ?? read(one, ['command', 'value']) ?? ''}`.trim());
   return (
     <section class="block configuration" aria-label="Configuration">
       <div class="panel">

@@ -56,7 +56,14 @@ function Lines({ tasks, filter }: { tasks: [task: string, agent: string][]; filt
   const wanted = filter.trim().toLowerCase();
   const lines = wanted ? all.filter((it) => `${shortOf(it.task)} ${it.text}`.toLowerCase().includes(wanted)) : all;
   useLayoutEffect(() => {
-    if (!paused && frame.current) frame.current.scrollTop = frame.current.scrollHeight;
+    const element = frame.current;
+    if (paused || !element) return undefined;
+    const toEnd = () => void (element.scrollTop = element.scrollHeight);
+    toEnd();
+    // Lines wrap anew when the window changes its size, which moves the end.
+    const observer = new ResizeObserver(toEnd);
+    observer.observe(element);
+    return () => observer.disconnect();
   }, [all, wanted, paused, wrap.value]);
   useEffect(() => setPaused(undefined), [wanted]);
   const scroll = (event: Event) => {

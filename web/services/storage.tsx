@@ -69,7 +69,7 @@ export const VOLUME_COLUMNS: Choice<Volume>[] = [
   { name: 'host', title: 'Agent', width: 150, sort: 'host', line: 2, show: (it) => <AgentLink id={it.agent_id} host={it.host} /> },
   { name: 'size_mb', title: 'Size', width: 90, sort: '-size_mb', isNumber: true, show: (it) => megabytes(it.size_mb) },
   { name: 'used_mb', title: 'Used', width: 170, sort: '-used_mb', isSpare: true, show: (it) => <Use of={it} /> },
-  { name: 'purge_at', title: 'Purged', width: 110, sort: 'purge_at', line: 2, show: (it) => <Until at={it.purge_at} /> },
+  { name: 'purge_at', title: 'Purged', caption: 'purged', width: 110, sort: 'purge_at', line: 2, show: (it) => <Until at={it.purge_at} /> },
 ];
 
 export function describe(it: Volume): string {

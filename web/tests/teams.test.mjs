@@ -119,7 +119,7 @@ test('a deployer signs in, deploys, opens a shell, and sees the quota and nothin
 
   await page.goto(`http://${master}/ui/teams`);
   await page.getByRole('row', { name: /shop.*0\.5 of 2/ }).waitFor();
-  assert.ok(await button(page, /^Create a team/).isDisabled());
+  assert.ok(await button(page, /^Create team/).isDisabled());
   await page.goto(`http://${master}/ui/teams?tab=shares`);
   await page.getByRole('row', { name: /shop.*host ports.*1 of / }).waitFor();
   await page.getByRole('row', { name: /shop.*instances.*1 of / }).waitFor();
@@ -171,14 +171,14 @@ test('an operator manages teams, users, grants and tokens', async () => {
     await button(dialog, 'Close').click();
     return text;
   };
-  await submit('Create a team', { Name: 'ads', 'CPU limit': '3', 'Host names': '*.ads.example' }, 'Create');
+  await submit('Create team', { Name: 'ads', 'CPU limit': '3', 'Host names': '*.ads.example' }, 'Create');
   await page.getByRole('row', { name: /^ads 0 of 3.*\*\.ads\.example/ }).waitFor();
   assert.deepEqual(await violations(page), []);
 
   await page.getByRole('link', { name: 'Members' }).click();
-  await submit('Create a user', { Name: 'ada' }, 'Create');
+  await submit('Create user', { Name: 'ada' }, 'Create');
   const ada = { TEPUI_PRINCIPAL: 'ada', TEPUI_SECRET: await takeSecret() };
-  await submit('Grant a level', { User: 'ada', Level: 'deployer', Team: 'ads' }, 'Grant');
+  await submit('Grant access', { User: 'ada', Level: 'deployer', Team: 'ads' }, 'Grant');
   await button(page, 'Revoke ads from ada').waitFor();
   await until('the grant', async () => (await succeeds(ada, 'auth', 'whoami')).includes('ada (ads: deployer)'));
   assert.deepEqual(await violations(page), []);
@@ -186,7 +186,7 @@ test('an operator manages teams, users, grants and tokens', async () => {
   await until('the revocation', async () => (await succeeds(ada, 'auth', 'whoami')).includes('ada (nothing)'));
 
   await page.getByRole('link', { name: 'Tokens' }).click();
-  await submit('Create a token', { Owner: 'ads', Name: 'ci' }, 'Create');
+  await submit('Create token', { Owner: 'ads', Name: 'ci' }, 'Create');
   const token = await takeSecret();
   await eventually(token, /^200 .*"ads"/);
   await submit('Revoke ads/ci', {}, 'Revoke');

@@ -125,7 +125,9 @@ function Role({ client, framework, names }: { client: Client; framework: Framewo
   const hasOffers = coming > 0 || framework.offers > 0 || declined.length > 0;
   return (
     <section class="block" aria-label={`Role ${client.role}`}>
-      <h3>Role {client.role}</h3>
+      <h3>
+        Role <code>{client.role}</code>
+      </h3>
       <ol class="steps">
         <Step mark="running" title="Framework is connected" />
         {client.silent ? (
@@ -382,7 +384,7 @@ export default function Page() {
             {chosen && !frameworks.some((it) => it.id === chosen) && <option value={chosen}>{chosen}</option>}
             {frameworks.map((it) => (
               <option key={it.id} value={it.id}>
-                {it.name || it.id} ({it.state}) …{it.id.slice(-4)}
+                {it.name || it.id} ({it.state}){frameworks.some((other) => other !== it && other.name === it.name) && ` …${it.id.slice(-4)}`}
               </option>
             ))}
           </select>

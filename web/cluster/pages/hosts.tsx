@@ -78,7 +78,7 @@ function Content(): JSX.Element {
       <div class="panel">
         <Notice title="No hosts have joined">
           <p>
-            This cluster was not started with <code>tepui init</code>, so it manages no hosts or certificates. <strong>Agents</strong> lists its machines.
+            This cluster was not started with <code>tepui init</code>, so it manages no hosts or host certificates. <a href={to(['agents'])}>Agents</a> lists its machines.
           </p>
         </Notice>
       </div>

@@ -32,6 +32,7 @@ const quota = (kind: 'cpus' | 'mem' | 'disk', title: string): Choice<Role> => {
     sort: `-${kind}_consumed`,
     fields: [`${kind}_consumed`, `${kind}_guarantee`, `${kind}_limit`],
     line: 2,
+    caption: kind === 'cpus' ? 'CPUs' : undefined,
     width: 240,
     show: (it) => {
       const [used, limit, guarantee] = [it[`${kind}_consumed`], it[`${kind}_limit`], it[`${kind}_guarantee`]];

@@ -7,7 +7,7 @@ import { quoted } from '../../kit/known';
 import { Notice } from '../../kit/notice';
 import { Head } from '../../kit/parts';
 import { Ago, Command, State } from '../../kit/small';
-import { taskColumns } from '../columns';
+import { reasonOf, taskColumns } from '../columns';
 import { TASK_LINK_FIELDS, TaskLink, taskPage } from '../links';
 import { FAILED, type Group, type Task } from '../rows';
 
@@ -26,8 +26,8 @@ const groupColumns: Choice<Group>[] = [
   { name: 'state', title: 'State', width: 120, line: 1, show: (it) => it.state && <State of={it.state} /> },
   { name: 'name', title: 'Name', line: 1, isWide: true, show: (it) => <a class="name" href={to(['tasks'], { where: members(it) })}>{it.newest.service ?? it.newest.job ?? it.name}</a> },
   { name: 'count', title: 'Tasks', sort: '-count', isNumber: true, line: 1, show: (it) => count(it.count) },
-  { name: 'reason', isSpare: true, title: 'Reason', width: 220, line: 2, show: (it) => it.reason?.replaceAll('_', ' ') },
-  { name: 'since', title: 'Last seen', sort: '-since', isNumber: true, line: 2, show: (it) => <Ago at={it.since} /> },
+  { name: 'reason', isSpare: true, title: 'Reason', width: 220, line: 2, show: (group) => reasonOf(group.reason) },
+  { name: 'since', title: 'In state', sort: '-since', isNumber: true, line: 2, show: (it) => <Ago at={it.since} /> },
   { name: 'message', title: 'Last message', isWide: true, show: (it) => <TaskLink of={it.newest}>{it.newest.message || 'Newest task'}</TaskLink> },
 ];
 

@@ -92,64 +92,67 @@ function Members({ directory }: { directory: Directory }) {
       <p class="buttons">
         {places.length > 0 && (
           <Act needs="grant_levels" question={() => grant(places)}>
-            Grant a level
+            Grant access
           </Act>
         )}
         <Act needs="manage_masters" deed="create users" question={() => setPassword(directory.users)}>
-          Create a user
+          Create user
         </Act>
       </p>
-      <Short
-        label="Members"
-        rows={rows}
-        columns={[
-          { name: 'name', title: 'User or group', line: 1, width: 260, show: (it) => it.name },
-          { name: 'unix_account', title: 'Unix account', width: 140, show: (user) => user.unix_account },
-          {
-            name: 'grants',
-            title: 'Access',
-            line: 2,
-            isWide: true,
-            show: (it) => (
-              <>
-                {levels(it.grants).map(([place, level]) => (
-                  <div key={place}>
-                    {level} in {place}{' '}
-                    {places.includes(place) && (
-                      <Act needs="grant_levels" isDanger question={() => revokeLevel(it.name, place, level)}>
-                        Revoke
-                        <span class="unseen">
-                          {' '}
-                          {place} from {it.name}
-                        </span>
-                      </Act>
-                    )}
-                  </div>
-                ))}
-                {it.grants.components?.join(', ')}
-              </>
-            ),
-          },
-          {
-            name: 'act',
-            title: 'Account',
-            line: 1,
-            width: 220,
-            show: (it) =>
-              it.password && (
+      {rows.length === 0 ? (
+        <Notice title="No members that you manage">An operator creates a user, and then grants it access to a team or the cluster.</Notice>
+      ) : (
+        <Short
+          label="Members"
+          rows={rows}
+          columns={[
+            { name: 'name', title: 'User or group', line: 1, width: 260, show: (it) => it.name },
+            { name: 'unix_account', title: 'Unix account', width: 140, show: (user) => user.unix_account },
+            {
+              name: 'grants',
+              title: 'Access',
+              line: 2,
+              isWide: true,
+              show: (it) => (
                 <>
-                  <Act needs={it.name === who.value.principal ? 'set_own_password' : 'manage_masters'} deed="set passwords" question={() => setPassword(directory.users, it.name)}>
-                    New password<span class="unseen"> for {it.name}</span>
-                  </Act>{' '}
-                  <Act needs="manage_masters" deed="remove users" isDanger question={() => remove('user', it.name)}>
-                    Remove<span class="unseen"> {it.name}</span>
-                  </Act>
+                  {levels(it.grants).map(([place, level]) => (
+                    <div key={place}>
+                      {level} in {place}{' '}
+                      {places.includes(place) && (
+                        <Act needs="grant_levels" isDanger question={() => revokeLevel(it.name, place, level)}>
+                          Revoke
+                          <span class="unseen">
+                            {' '}
+                            {place} from {it.name}
+                          </span>
+                        </Act>
+                      )}
+                    </div>
+                  ))}
+                  {it.grants.components?.join(', ')}
                 </>
               ),
-          },
-        ]}
-      />
-      {rows.length === 0 && <Notice title="No members that you manage" />}
+            },
+            {
+              name: 'act',
+              title: 'Actions',
+              line: 1,
+              width: 220,
+              show: (it) =>
+                it.password && (
+                  <>
+                    <Act needs={it.name === who.value.principal ? 'set_own_password' : 'manage_masters'} deed="set passwords" question={() => setPassword(directory.users, it.name)}>
+                      New password<span class="unseen"> for {it.name}</span>
+                    </Act>{' '}
+                    <Act needs="manage_masters" deed="remove users" isDanger question={() => remove('user', it.name)}>
+                      Remove<span class="unseen"> {it.name}</span>
+                    </Act>
+                  </>
+                ),
+            },
+          ]}
+        />
+      )}
       {provider && (
         <Facts
           of={[
@@ -174,12 +177,12 @@ function Tokens({ directory }: { directory: Directory }) {
       {owners.size > 0 && (
         <p class="buttons">
           <Act needs="manage_tokens" question={() => createToken(owners)}>
-            Create a token
+            Create token
           </Act>
         </p>
       )}
       {rows.length === 0 ? (
-        <Notice title="No tokens that you manage" />
+        <Notice title="No tokens that you manage">A token lets a script act for a team or a user.{owners.size === 0 && isOperator(directory) && ' Create a team first.'}</Notice>
       ) : (
         <Short
           label="Tokens"
@@ -254,7 +257,7 @@ export default function Page() {
     <div class="page">
       <Head title="Teams">
         <Act needs="manage_masters" deed="create teams" question={createTeam}>
-          Create a team
+          Create team
         </Act>
       </Head>
       {!directory && (answer.problem.value ? <Problem of={answer.problem.value} again={answer.again} /> : <Loading />)}

@@ -36,7 +36,7 @@ function resourceColumns(name: 'cpus' | 'mem', title: string, write: (value: num
     );
   };
   return [
-    { name, title: `${title} allocated`, sort: `-${name}`, width: 140, isNumber: true, line: 2, show: (it) => write(it[name] ?? 0) },
+    { name, title: `${title} allocated`, caption: name === 'cpus' ? 'allocated: CPUs' : 'memory', sort: `-${name}`, width: 150, isNumber: true, line: 2, show: (it) => write(it[name] ?? 0) },
     { name: `${name}_measured`, title: `${title} actual`, sort: `-${name}_measured`, width: 200, line: name === 'mem' ? 1 : undefined, show: actual },
   ];
 }

@@ -105,7 +105,7 @@ export default function Page(): JSX.Element {
         columns={columns}
         always={[]}
         sort="role,place"
-        nothing={<Notice title="No runs are queued" />}
+        nothing={<Notice title="No runs are queued">A run that is due waits here until it can start.</Notice>}
       />
     </div>
   );

@@ -1,0 +1,1 @@
+import{z as e}from"./index-DBunYP37.js";import{Events as n}from"./events-C5n7dveK.js";import{t}from"./preact-CnNZJIE-.js";function r(){return t(`div`,{class:`page full`,children:[t(e,{title:`Events`}),t(n,{})]})}export{r as default};

@@ -1,1 +1,0 @@
-import{z as e}from"./index-C1GPh-ZE.js";import{Events as n}from"./events-iNvNoiXk.js";import{t}from"./preact-CnNZJIE-.js";function r(){return t(`div`,{class:`page full`,children:[t(e,{title:`Events`}),t(n,{})]})}export{r as default};
