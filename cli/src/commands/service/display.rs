@@ -542,7 +542,7 @@ pub(super) fn launch_obstacles(id: &str, queue_entry: &QueueItemJson) -> Vec<Str
             describe_decline_reason(&step.reason)
         ));
     }
-    if offers.processed_offers_count == 0 && queue_entry.obstacle.is_none() {
+    if offers.processed_offers_count == 0 && lines.is_empty() {
         lines.push("no offers received yet; run `tepui explain` for the reason".to_owned());
     }
     lines
@@ -582,6 +582,16 @@ mod tests {
         };
         let cells = Vec::from_iter(SERVICE_COLUMNS.iter().map(|it| it.1(&row)));
         assert_eq!([&cells[2], &cells[5]], ["3/3", "set -e …"]);
+    }
+
+    #[test]
+    fn a_crash_loop_is_not_blamed_on_offers() {
+        let item = json!({"count": 1, "delay": {"timeLeftSeconds": 3, "overdue": false}});
+        let expected = "restart backoff (crash loop), 3 s remaining; run `tepui service logs /web` for the cause";
+        assert_eq!(
+            launch_obstacles("/web", &decode(&item).unwrap()),
+            [expected]
+        );
     }
 
     #[test]
