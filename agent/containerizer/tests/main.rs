@@ -7,6 +7,7 @@ mod docker;
 mod docker_tasks;
 mod fetch;
 mod file_systems;
+mod freezing;
 mod images;
 mod isolation;
 mod probes;

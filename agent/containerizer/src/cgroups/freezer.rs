@@ -3,7 +3,12 @@
 use super::{Cgroup, write_value};
 use procfs::process::Process;
 use rustix::process::Signal;
-use std::{fs, path::PathBuf};
+use std::{fs, path::PathBuf, time::Duration};
+use tokio::time::{sleep, timeout};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
+const PAUSE_BETWEEN_ATTEMPTS: Duration = Duration::from_millis(100);
 
 impl Cgroup {
     fn freeze_file(&self) -> Option<PathBuf> {
@@ -15,8 +20,22 @@ impl Cgroup {
         }
     }
 
-    /// Tells the processes to stop, and returns whether all have. Call it until they have.
-    pub(crate) fn try_freeze(&self) -> bool {
+    /// Returns once all processes have stopped.
+    pub(crate) async fn freeze(&self) {
+        let attempt = || async {
+            while !self.try_freeze() {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        while timeout(ATTEMPT_TIMEOUT, attempt()).await.is_err() {
+            // A parent in `vfork` cannot stop until its child has executed a program, which a stopped child never does.
+            self.thaw();
+            sleep(PAUSE_BETWEEN_ATTEMPTS).await;
+        }
+    }
+
+    /// Tells the processes to stop, and returns whether all have.
+    fn try_freeze(&self) -> bool {
         if let Some(file) = self.freeze_file() {
             let events = file.with_file_name("cgroup.events");
             return write_value(file, 1).is_ok()

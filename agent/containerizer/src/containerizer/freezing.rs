@@ -3,17 +3,13 @@
 use super::{ContainerHandle, Containerizer, ContainerizerInner};
 use crate::{cgroups::Cgroup, spec::ContainerizerKind};
 use std::{fs, io, path::PathBuf, sync::Arc, time::Duration};
-use tokio::{
-    sync::OwnedRwLockWriteGuard,
-    time::{sleep, timeout},
-};
+use tokio::{sync::OwnedRwLockWriteGuard, time::timeout};
 
 /// Exists in a container's directory while it may be frozen, so that the next agent thaws it. It has the
 /// container's PID, which that agent does not learn while the engine is down.
 const MARKER: &str = "frozen";
 const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 const FREEZE_TIMEOUT: Duration = Duration::from_secs(10);
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Containers could not be frozen.
 #[derive(Debug, thiserror::Error)]
@@ -89,9 +85,7 @@ impl Containerizer {
         }
         let all_stopped = async {
             for (cgroup, _) in &frozen.cgroups {
-                while !cgroup.try_freeze() {
-                    sleep(POLL_INTERVAL).await;
-                }
+                cgroup.freeze().await;
             }
         };
         let stopped = timeout(FREEZE_TIMEOUT, all_stopped).await;
