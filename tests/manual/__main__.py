@@ -5,6 +5,7 @@ import os
 import re
 import sys
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -12,7 +13,7 @@ from rig import CHECKOUT
 from rig.commands import CommandError
 from rig.hosts import Network
 
-from manual import application, neighbors
+from manual import application, neighbors, soak
 from manual.pages import Page, PageError, parse
 from manual.session import ExampleError, Session
 from manual.setting import Setting
@@ -21,6 +22,8 @@ from manual.workloads import Workloads
 # The pages whose examples are tested, as patterns in the checkout.
 PAGES = ("README.md", "docs/start/*.md", "docs/run/*.md")
 VARIANTS = ("bare", "docker")
+# Tests the project of the Compose page, after all pages have run.
+type Check = Callable[[Setting], None]
 
 
 def read_pages() -> dict[str, Page]:
@@ -64,7 +67,7 @@ def run_page(setting: Setting, workloads: Workloads, path: str, page: Page, logs
     return True
 
 
-def run_variant(variant: str, pages: dict[str, Page], selected: dict[str, Page]) -> list[str]:
+def run_variant(variant: str, pages: dict[str, Page], selected: dict[str, Page], checks: dict[str, Check]) -> list[str]:
     """Returns the pages that failed."""
     logs = Path(os.environ["LOGS"]) / variant
     logs.mkdir(parents=True, exist_ok=True)
@@ -82,7 +85,7 @@ def run_variant(variant: str, pages: dict[str, Page], selected: dict[str, Page])
             runs = {path: pool.submit(run_page, setting, workloads, path, page, logs) for path, page in selected.items()}
         failed = [path for path, run in runs.items() if not run.result()]
         if application.PAGE in selected and application.PAGE not in failed:
-            for check, situation in ((neighbors.check, "beside another team"), (application.check, "under faults")):
+            for situation, check in checks.items():
                 try:
                     check(setting)
                 except (ExampleError, CommandError, TimeoutError) as error:
@@ -95,15 +98,19 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="tests/manual/run.sh", description=__doc__)
     parser.add_argument("--check", action="store_true", help="only check that every example is run or marked")
     parser.add_argument("--variant", action="append", choices=VARIANTS, help="hosts without or with Docker (default: both)")
+    parser.add_argument("--soak", type=float, metavar="MINUTES", help="instead, let two teams work under faults for this long")
     parser.add_argument("pages", nargs="*", metavar="PAGE", help="a page's path, or its name such as services (default: all)")
     arguments = parser.parse_args()
     pages = read_pages()
-    selected = select(pages, arguments.pages)
+    selected = select(pages, [application.PAGE] if arguments.soak else arguments.pages)
     if arguments.check:
         commands = sum(len(page.commands) for page in pages.values())
         print(f"every example of {len(pages)} pages is run or marked; make test-manual runs {commands} commands")
         return
-    failed = [page for variant in arguments.variant or VARIANTS for page in run_variant(variant, pages, selected)]
+    checks: dict[str, Check] = {"beside another team": neighbors.check, "under faults": application.check}
+    if arguments.soak:
+        checks = {"in a long run": lambda setting: soak.check(setting, arguments.soak)}
+    failed = [page for variant in arguments.variant or VARIANTS for page in run_variant(variant, pages, selected, checks)]
     if failed:
         sys.exit(f"test-manual: these pages failed: {', '.join(failed)}")
     print("test-manual: all pages passed")

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Runs the examples of the manual on test hosts (`make test-manual`). Needs root and `make dist`.
-# Usage: [KEEP=1] [DEB=FILE] tests/manual/run.sh [--variant=bare|docker]... [PAGE...]     (default: everything)
+# Usage: [KEEP=1] [DEB=FILE] tests/manual/run.sh [--variant=bare|docker]... [--soak=MINUTES] [PAGE...]     (default: everything)
 # With --check alone, it only checks that every example is run or marked, and needs no hosts (`make lint-manual`).
 set -eu
 cd "$(dirname "$0")/../.."
@@ -18,6 +18,12 @@ need_program rclone
 REGISTRY_PROGRAM=$(scripts/registry.sh)/docker-registry
 REGISTRY_DATA=$(tests/manual/images.sh)
 PEBBLE_PROGRAM=$(scripts/pebble.sh)
+case $* in *--soak*)
+    need_program gnuplot gnuplot-nox
+    SEAWEEDFS=$(scripts/seaweedfs.sh)
+    export SEAWEEDFS
+    ;;
+esac
 LOGS=$target/manual/logs
 FAKE_NVML=$target/manual/libfake_nvml.so
 mkdir -p "$LOGS"

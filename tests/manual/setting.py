@@ -25,9 +25,10 @@ CHECKOUT_COPY = "/root/checkout"
 # Programs that examples use, and that the package does not need.
 TOOLS = ("bind9-dnsutils", "fuse3", "jq")
 REGISTRY_NAMES = ("registry-1.docker.io", "index.docker.io", "quay.io")
+BUCKET_NAME = "s3.example.com"
 SITE_NAMES = ("files.example.com", "queue.example.com", "acme-v02.api.letsencrypt.org")
 # The names that examples get certificates for. They lead to the second host.
-ROUTED_NAMES = ("blog.example.com", "notebook.example.com", "secure.example.com", "www.example.com")
+ROUTED_NAMES = ("blog.example.com", "blog.shop.example.com", "notebook.example.com", "secure.example.com", "www.example.com")
 # All hosts share this machine. A busy master must not be taken for a dead one, and sandboxes must outlast a disk that
 # is nearly full.
 SHARED_MACHINE_FLAGS = {"tepui-master": "TEPUI_ELECTION_TIMEOUT=5secs", "tepui-agent": "TEPUI_GC_DISK_HEADROOM=0"}
@@ -76,7 +77,7 @@ class Setting:
         server.copy(os.environ["REGISTRY_DATA"], "/srv/registry")
         server.copy(CHECKOUT / "tests/manual/site", "/srv/site")
         request = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256"
-        names = ",".join(f"DNS:{name}" for name in REGISTRY_NAMES + SITE_NAMES)
+        names = ",".join(f"DNS:{name}" for name in (*REGISTRY_NAMES, BUCKET_NAME, *SITE_NAMES))
         extensions = f"-addext subjectAltName={names} -addext basicConstraints=CA:FALSE"
         server.run(f"cd /srv; {request} -subj /CN=authority -keyout ca.key -out ca.crt")
         server.run(f"cd /srv; {request} -subj /CN=internet {extensions} -CA ca.crt -CAkey ca.key -keyout tls.key -out tls.crt")
@@ -89,7 +90,7 @@ class Setting:
         self.start_ca(server, site_address)
 
         authorities = {name: server.run(f"cat /srv/{name}.crt") for name in ("ca", "pebble")}
-        entries = f"{server.address} {' '.join(REGISTRY_NAMES)}\n{site_address} {' '.join(SITE_NAMES)}\n"
+        entries = f"{server.address} {' '.join(REGISTRY_NAMES)} {BUCKET_NAME}\n{site_address} {' '.join(SITE_NAMES)}\n"
         entries += f"{self.network['node2'].address} {' '.join(ROUTED_NAMES)}\n"
 
         def connect(host: Host) -> None:

@@ -8,6 +8,8 @@
 | `cluster` | A cluster that `tepui init` and `tepui join` start on them |
 | `controller` | A shell that reaches them over SSH, for Ansible |
 | `traffic` | HTTP clients that count failed requests |
+| `bucket` | An S3 bucket on a test host |
+| `growth` | Whether daemons' memory, descriptors, threads and disk level off |
 | `stages` | The stages of a test, which its command line selects |
 """
 

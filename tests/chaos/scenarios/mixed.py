@@ -59,7 +59,6 @@ def churn(c: Cluster, with_kills: bool) -> None:
             c.report.check(False, f"round {rounds} converges: {c.divergence()}")
         c.report.record("the cluster has converged after the faults", now() - healed)
     c.traffic.check(since, f"in {rounds} rounds", allowed=rounds // 4)
-    usage.plot()
     usage.check()
 
 

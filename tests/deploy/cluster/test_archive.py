@@ -8,6 +8,7 @@ import sys
 import time
 
 from rig import CHECKOUT
+from rig.bucket import SECRET_KEY, SECRET_KEY_FILE, start_bucket
 from rig.cluster import Cluster
 from rig.commands import each
 from rig.hosts import Network, package_under_test
@@ -36,25 +37,12 @@ def psql(statement):
     return f"exec shop/db -- psql -U postgres -Atc {shlex.quote(statement)}"
 
 
-def start_bucket(server):
-    """It has the registry's certificate, which the hosts trust."""
-    identity = {"name": "tepui", "credentials": [{"accessKey": "tepui", "secretKey": "sesame"}], "actions": ["Admin", "Read", "Write", "List"]}
-    server.copy(SEAWEEDFS, "/usr/bin/")
-    server.write("/srv/s3.json", json.dumps({"identities": [identity]}))
-    s3 = "-s3 -s3.config=/srv/s3.json -s3.port.iceberg=0 -s3.cert.file=/srv/tls.crt -s3.key.file=/srv/tls.key"
-    limits = "-master.telemetry=false -master.volumeSizeLimitMB=512 -volume.max=16"
-    server.run(f"mkdir /var/lib/weed; systemd-run weed server -dir=/var/lib/weed -ip={server.address} {s3} {limits}")
-    create = f"curl -sS --cacert /srv/ca.crt https://{server.address}:8333 && curl -fsS -X POST {server.address}:8888/buckets/cluster/"
-    wait_until("SeaweedFS answers", lambda: server.succeeds(create))
-    return f"s3://cluster --endpoint https://{server.address}:8333 --access-key-id tepui --secret-key-file /root/s3-secret"
-
-
 def install():
     store, *members = hosts.boot("store", "h1", "h2", "h3", "new", docker=False)
     each(lambda host: host.install(package_under_test(), "haproxy", "iptables", "containernetworking-plugins"), members)
-    each(lambda host: host.write("/root/s3-secret", "sesame"), members)
+    each(lambda host: host.write(SECRET_KEY_FILE, SECRET_KEY), members)
     state["registry"] = start_registry(store, members, REGISTRY_PROGRAM, REGISTRY_DATA)
-    state["archive"] = start_bucket(store)
+    state["archive"] = start_bucket(store, SEAWEEDFS, store.address)
     # The test cannot wait an hour for the masters' next backup, and all hosts share this machine.
     cluster.start(members[:3], "--flag master.backup_interval=1mins --flag master.election_timeout=2secs")
     cluster.tepui(f"archive set {state['archive']}")
