@@ -128,7 +128,8 @@ fn the_processes_that_an_index_leaves_are_killed() -> Result<()> {
 fn an_index_that_exceeds_its_memory_fails_alone_and_keeps_its_log() -> Result<()> {
     let site = Site::start()?;
     let (_, lab) = site.enable_teams()?;
-    let command = "echo log $TEPUI_TASK_INDEX; case $TEPUI_TASK_INDEX in 20) head -c 200M /dev/zero | tail | wc -c;; esac";
+    // Like any task, an index that exits with 0 before the agent has ended it would succeed.
+    let command = "echo log $TEPUI_TASK_INDEX; case $TEPUI_TASK_INDEX in 20) head -c 200M /dev/zero | tail; sleep 999;; esac";
     let mut job = chunked(command, 1);
     job["mem"] = json!(32);
     define(&lab, "lab.sweep", job)?;
