@@ -63,12 +63,21 @@ pub struct Jump<'a> {
     pub parent: &'a str,
     /// Tepui's chain.
     pub target: &'a str,
+    /// Whether the target stays. Otherwise the jump must go before the target can.
+    pub is_wanted: bool,
 }
 
 impl Jump<'_> {
     /// Returns the rule as `iptables-save` prints it.
     pub fn saved_form(&self) -> String {
         format!("-A {} -j {}", self.parent, self.target)
+    }
+
+    /// Returns the handles of this rule in the output of `nft --handle list chain`.
+    pub fn handles_in(&self, listing: &str) -> Vec<u64> {
+        let marker = format!(" jump {} # handle ", self.target);
+        let handle_of = |line: &str| line.split_once(&marker)?.1.parse().ok();
+        listing.lines().filter_map(handle_of).collect()
     }
 }
 
@@ -311,6 +320,7 @@ impl Rules {
                 table: chain.table,
                 parent,
                 target: &chain.name,
+                is_wanted: !chain.rules.is_empty(),
             })
         });
         jumps.collect()

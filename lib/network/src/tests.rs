@@ -195,11 +195,13 @@ fn jumps_are_looked_up_in_a_table_that_iptables_save_omits() {
         installed,
         ["-A FORWARD -j TEPUI-FORWARD", "-A INPUT -j TEPUI-ANSWER"]
     );
-    assert!(
-        rules
-            .script(&installed)
-            .contains("-D FORWARD -j TEPUI-FORWARD\n")
-    );
+    assert!(!jumps[1].is_wanted);
+    let listing = "\t\tct state established,related accept # handle 2
+\t\tcounter packets 0 bytes 0 jump TEPUI-ANSWER # handle 7
+\t\tcounter packets 0 bytes 0 jump TEPUI-DNS # handle 8
+\t\tcounter packets 3 bytes 84 jump TEPUI-ANSWER # handle 12
+";
+    assert_eq!(jumps[1].handles_in(listing), [7, 12]);
 }
 
 #[test]

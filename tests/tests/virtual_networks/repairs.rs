@@ -53,3 +53,29 @@ fn mapped_ports_and_isolation_return_after_a_flush_of_the_firewall() -> Result<(
         Ok(())
     })
 }
+
+#[test]
+fn jumps_are_neither_doubled_nor_left_beside_a_rule_that_only_nft_can_show() -> Result<()> {
+    require_program("nft", "nftables")?;
+    with_cluster(|cluster| {
+        serve(cluster, "before", "front", 0)?;
+        let foreign = "nft 'insert rule ip filter INPUT ct state established,related accept'
+                       nft 'insert rule ip filter FORWARD ct state established,related accept'
+                       iptables-save | grep 'is incompatible'";
+        eventually(|| on_host(cluster, 0, foreign))?;
+
+        cluster.tepui("network create back --subnet 10.65.0.0/16", &[])?;
+        serve(cluster, "after", "back", 0)?;
+        let ruleset = on_host(cluster, 0, "nft list ruleset")?;
+        for chain in ["TEPUI-ANSWER", "TEPUI-FORWARD"] {
+            let jumps = ruleset.matches(&format!("jump {chain}\n")).count();
+            assert_eq!(jumps, 1, "{ruleset}");
+        }
+
+        clean_up_host(cluster, 0)?;
+        let ruleset = on_host(cluster, 0, "nft list ruleset")?;
+        assert!(!ruleset.contains("TEPUI"), "{ruleset}");
+        assert!(ruleset.contains("ct state"), "{ruleset}");
+        Ok(())
+    })
+}
