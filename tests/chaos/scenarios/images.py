@@ -40,9 +40,10 @@ def image_one_agent_cannot_pull(c: Cluster) -> None:
 @scenario("The pull fails. Other tasks and released volumes stay.", Setup(small_disks=["a1"], native_images=True))
 def image_fills_disk(c: Cluster) -> None:
     """An agent with a released volume pulls an image that is larger than its disk."""
+    # This slow step comes first: the workload's writes push a deleted service out of the history within 100 s.
+    publish([c.hosts.registry("a1")], "packed:huge", megabytes=450)
     members = Members(c, ["a1"], volumes=True)
     members.delete()
-    publish([c.hosts.registry("a1")], "packed:huge", megabytes=450)
     since, before = now(), c.client.tasks()
     run_image(c, "packed:huge", constraints=on_hosts("a1"), backoffFactor=1)
     require("the pull fails", lambda: last_failure(c))
