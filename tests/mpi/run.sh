@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs examples/mpi with real MPICH and Open MPI, from Debian and from conda-forge. Requires root and micromamba.
+# Runs examples/mpi with real MPICH, Open MPI and Intel MPI, from Debian and conda-forge. Requires root and micromamba.
 # TEPUI_BIN names a directory with binaries that are already built.
 # The logs stay in target/mpi/logs. The test has its own network, PID and mount namespaces.
 set -eu
@@ -27,6 +27,9 @@ for flavor in $flavors; do
         ;;
     esac
 done
+if [ "$(uname -m)" = x86_64 ] && [ ! -e "$target/mpi/impi/bin/mpiexec" ]; then
+    micromamba create --yes --quiet --prefix "$target/mpi/impi" --channel conda-forge impi_rt
+fi
 if [ -z "${TEPUI_BIN:-}" ]; then
     echo "==> building the binaries"
     scripts/build-dev.sh

@@ -21,6 +21,19 @@ for flavor in $FLAVORS; do
     [ "$status" = 7 ] || fail "a rank's status 7 became $status"
 done
 
+if [ "$(uname -m)" = x86_64 ]; then
+    echo "==> Intel MPI"
+    intel=$programs/impi
+    # Its runtime has no compiler, and runs programs that were built with MPICH.
+    MPICH_CC=cc "$programs/conda-mpich/bin/mpicc" -o pi "$examples/pi.c" -Wl,--enable-new-dtags
+    set -- tepui run --mpi --mem 1024 --file pi --env "PATH=$intel/bin:/usr/bin:/bin" \
+        --env "I_MPI_ROOT=$intel" --env "LD_LIBRARY_PATH=$intel/lib" --env FI_PROVIDER=tcp
+    expect "pi is 3.141593, from 6 ranks" "$@" --instances 3 --cpus 2 -- mpiexec ./pi
+    expect "pi is 3.141593, from 3 ranks" "$@" --instances 3 --cpus 1 -- mpiexec ./pi
+else
+    echo "==> left out: Intel MPI, which needs x86-64"
+fi
+
 echo "==> the example job"
 await tepui job list
 tepui job create -f "$examples/pi.yaml"

@@ -1,4 +1,4 @@
-//! The host files and variables that point MPICH (Hydra) and Open MPI at the launcher.
+//! The host files and variables that point MPICH (Hydra), Intel MPI and Open MPI at the launcher.
 
 use super::variable;
 use std::{
@@ -36,6 +36,9 @@ pub fn configure(command: &mut Command, dir: &Path, launcher: &Path) -> io::Resu
         ("HYDRA_HOSTNAME_PROPAGATION", "0"),
         // Member 0's variables would replace those of the others.
         ("HYDRA_ENV", "none"),
+        // Intel MPI reads Hydra's variables, but neither its arguments nor the slots in its host file.
+        ("I_MPI_HYDRA_BOOTSTRAP_EXEC_EXTRA_ARGS", "mpi rsh"),
+        ("I_MPI_PERHOST", &variable::<String>("TEPUI_MPI_SLOTS")?),
         ("OMPI_ALLOW_RUN_AS_ROOT", "1"),
         ("OMPI_ALLOW_RUN_AS_ROOT_CONFIRM", "1"),
         // Open MPI 4. With binding, all tasks on a host would choose its first cores.
@@ -86,11 +89,20 @@ fn write_hosts(path: &Path, separator: &str, merges: bool) -> io::Result<String>
 /// Makes Hydra's proxy connect back to the host of `own`, an `address:port`. It is given member 0's
 /// host name, which other hosts may be unable to resolve.
 pub fn use_own_address(words: &mut [OsString], own: &str) {
-    let mut rest = words.iter_mut().skip_while(|it| *it != "--control-port");
-    if let Some(word) = rest.nth(1)
-        && let Some((_, port)) = word.to_str().and_then(|it| it.rsplit_once(':'))
-        && let Some((address, _)) = own.rsplit_once(':').filter(|_| !own.starts_with('['))
+    let Some((address, _)) = own.rsplit_once(':').filter(|_| !own.starts_with('[')) else {
+        return;
+    };
+    if let Some(word) = value_of(words, "--control-port")
+        && let Some((_, port)) = word.to_str().and_then(|text| text.rsplit_once(':'))
     {
         *word = format!("{address}:{port}").into();
     }
+    // Intel MPI's proxy has its port in another option.
+    if let Some(word) = value_of(words, "--upstream-host") {
+        *word = address.into();
+    }
+}
+
+fn value_of<'a>(words: &'a mut [OsString], option: &str) -> Option<&'a mut OsString> {
+    words.iter_mut().skip_while(|word| *word != option).nth(1)
 }
